@@ -4,7 +4,7 @@
     bench/draft_bench.py URL URL... [--cases new,japanese] [--tokens 120] [--rounds 24]
 
 Each round gives the same requests to all servers in turn, and another one goes first each time. The speed is that of
-the streams from their first to their last token. Every second prompt is sampled, and half of them ask for no reasoning.
+the streams from their first token to their end. Every second prompt is sampled, and half of them ask for no reasoning.
 
     new       prompts of six kinds: chat, writing, maths, code, a given source, and other languages
     long      the same behind a system prompt of --characters, by default about 8,000 tokens
@@ -18,8 +18,8 @@ the streams from their first to their last token. Every second prompt is sampled
     documents questions about eight documents of 500 to 8,000 tokens, which are made of the articles in --xquad
     readers   the same, with a question about each document at a time
 
-Each server reads the documents before it is timed. It also guesses from its earlier answers, so give a second run with
-the same servers or the same disk cache another --first-round.
+Each server reads the documents before it is timed. It also guesses from its earlier answers, so let a second run with
+the same servers or disk cache skip the used questions with --first-round. A round of readers uses eight.
 
 Printed for each server: the medians of its speed and TTFT, and of its speed over the first server's in the same
 round, with their quartiles; and how many answers differ from the first server's.
@@ -102,7 +102,9 @@ def read_documents(folder: pathlib.Path) -> list[Document]:
 def question_body(documents: list[Document], number: int, tokens: int) -> dict[str, Any]:
     series, place = divmod(number, len(documents))
     text, questions = documents[place]
-    messages = [{"role": "system", "content": text}, {"role": "user", "content": questions[series % len(questions)]}]
+    if series >= len(questions):
+        raise SystemExit(f"document {place + 1} has only {len(questions)} questions; ask for fewer or earlier rounds")
+    messages = [{"role": "system", "content": text}, {"role": "user", "content": questions[series]}]
     return {"messages": messages, "max_tokens": tokens, "seed": number, "temperature": 0.6 * ((number + series) % 2),
             "top_p": 0.95, "chat_template_kwargs": {"enable_thinking": False}, **STREAMING}
 
@@ -148,7 +150,7 @@ def ask(url: str, body: dict[str, Any]) -> Answer:
             if piece := (delta.get("reasoning_content") or "") + (delta.get("content") or ""):
                 text += piece
                 times.append(time.monotonic())
-    return Answer(text, (tokens - 1) / (times[-1] - times[0]), times[0] - start)
+    return Answer(text, (tokens - 1) / (time.monotonic() - times[0]), times[0] - start)
 
 
 def run_round(url: str, bodies: list[dict[str, Any]]) -> Answer:
@@ -162,7 +164,7 @@ def report(case: str, urls: list[str], answers: dict[str, list[Answer]]) -> None
     for url in urls:
         pairs = list(zip(answers[url], answers[urls[0]], strict=True))
         low, ratio, high = statistics.quantiles([own.speed / first.speed for own, first in pairs], method="inclusive")
-        print(f"{case:9}{url:24}{statistics.median(one.speed for one in answers[url]):6.1f} tokens/s, "
+        print(f"{case:10}{url:24}{statistics.median(one.speed for one in answers[url]):6.1f} tokens/s, "
               f"{ratio:.2f} [{low:.2f}, {high:.2f}] times; TTFT {statistics.median(one.ttft for one in answers[url]):.2f} s; "
               f"{sum(own.text != first.text for own, first in pairs)} of {len(pairs)} differ", flush=True)
 
@@ -181,6 +183,8 @@ def main() -> None:
     cases: list[str] = options.cases.split(",")
     if options.xquad is None and set(cases) & set(DOCUMENT_CASES):
         parser.error("the cases about documents need --xquad")
+    if set(DOCUMENT_CASES) <= set(cases):
+        parser.error("documents and readers have the same questions; run them apart, with different --first-round")
     documents = read_documents(options.xquad) if options.xquad else []
     for url in urls:
         ask(url, body_of("new", 0, 24) | {"messages": [{"role": "user", "content": "Describe a meadow."}]})
