@@ -5,7 +5,7 @@ Fails on: a path named in a page at the root or under docs/, or a page of docs/ 
 not exist; a relative link that leads to no file or to no heading; a note to do something later that names no owner in
 parentheses; an absolute path of somebody's machine in any text file; a row of figures in the README that the
 benchmarks lack; a page that another file names without its folder, or with a "Heading" in front, and that is not
-there; users' pages that are more or longer than the manual may have.
+there; users' pages that are more or longer than the manual may have; too many words in docs/dev.
 
 A path is recognised between backticks, by its first folder. `NAME`, `*` and `<...>` stand for anything.
 build/ and files that `./dev` makes are not checked.
@@ -26,7 +26,8 @@ MACHINE_PATH = re.compile(r"(?<![\w./$}~-])/" + r"(?:root|home|work)/\w")
 BARE_PAGE = re.compile(r'(?:"([^"]+)" in |(?<![\w/.-]))([A-Z][A-Z_]+\.md)\b(?:#([\w-]+))?')
 USERS_PAGE = re.compile(r"(?:README|CHANGELOG|SECURITY|docs/(?!dev/).*)\.md")
 MAX_USERS_PAGES = 34
-MAX_USERS_WORDS = 52_000
+MAX_USERS_WORDS = 50_000
+MAX_DEV_WORDS = 47_000
 UNOWNED = re.compile(r"\b(?:TO" + r"DO|FIX" + r"ME|XX" + r"X)\b(?!\([\w.-]+\))")
 
 
@@ -110,16 +111,26 @@ def check_bare_names(path: str, text: str, pages: list[str], problems: list[str]
                 problems.append(f"{path}:{number}: {named[0]} does not exist")
 
 
-def check_size(pages: list[str], problems: list[str]) -> None:
-    """Counts words as `wc -w` does, so that the manual cannot grow unnoticed."""
-    users_pages = [page for page in pages if USERS_PAGE.fullmatch(page)]
+def count_words(pages: list[str]) -> int:
+    """Counts as `wc -w` does."""
     words = 0
-    for page in users_pages:
+    for page in pages:
         with open(os.path.join(ROOT, page), "rb") as file:
             words += len(file.read().split())
-    for count, limit, unit in ((len(users_pages), MAX_USERS_PAGES, "pages"), (words, MAX_USERS_WORDS, "words")):
+    return words
+
+
+def check_size(pages: list[str], problems: list[str]) -> None:
+    """Keeps the manuals from growing unnoticed."""
+    users_pages = [page for page in pages if USERS_PAGE.fullmatch(page)]
+    dev_pages = [page for page in pages if page.startswith("docs/dev/")]
+    for manual, count, limit, unit in (
+        ("the users' manual", len(users_pages), MAX_USERS_PAGES, "pages"),
+        ("the users' manual", count_words(users_pages), MAX_USERS_WORDS, "words"),
+        ("docs/dev", count_words(dev_pages), MAX_DEV_WORDS, "words"),
+    ):
         if count > limit:
-            problems.append(f"docs: the users' manual has {count:,} {unit}, but may have {limit:,}; say each thing once")
+            problems.append(f"docs: {manual} has {count:,} {unit}, but may have {limit:,}; say each thing once")
 
 
 def check_figures(readme: str, problems: list[str]) -> None:

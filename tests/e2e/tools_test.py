@@ -148,13 +148,20 @@ class Tree(unittest.TestCase):
         self.assertEqual(len(self.check("docs").splitlines()), 4)
 
     def test_the_size_of_the_users_manual(self):
-        self.write("docs/" + "dev/A.md", "word " * 60_000)
+        self.write("docs/" + "dev/A.md", "word " * 40_000)
         for number in range(33):
             self.write(f"docs/api/{number}.md", "word " * 1_000)
-        self.write("SECURITY.md", "word " * 19_000)
+        self.write("SECURITY.md", "word " * 17_000)
         self.assertEqual(self.check("docs"), "")
         self.write("CHANGELOG.md", "word")
-        self.assertRegex(self.check("docs"), r"has 35 pages.*\n.*has 52,001 words")
+        self.assertRegex(self.check("docs"), r"has 35 pages.*\n.*has 50,001 words")
+
+    def test_the_size_of_the_developers_pages(self):
+        self.write("docs/" + "dev/A.md", "word " * (47_000 - len(TABLE.split())))
+        self.write("SECURITY.md", "word")
+        self.assertEqual(self.check("docs"), "")
+        self.write("docs/" + "dev/B.md", "word")
+        self.assertEqual(self.check("docs"), "docs: docs/dev has 47,001 words, but may have 47,000; say each thing once\n")
 
     def test_docs_in_subfolders_and_anchors(self):
         page = "docs/" + "dev/A.md"
