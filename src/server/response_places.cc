@@ -128,7 +128,7 @@ StatusOr<ResponsePlace> PrepareResponsePlace(const StoreFlags& flags) {
 StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseKeeper(const ResponsePlace& place,
                                                            const StoreFlags& flags,
                                                            const StoreMembers& remote) {
-  RecordChain::Options chain = {.database = nullptr, .has_key = flags.key.has_value()};
+  RecordChain::Options chain = {.database = nullptr, .has_store_key = flags.key.has_value()};
   if (!remote.name.empty()) {
     const auto unimported = std::make_shared<UnimportedTexts>(remote, flags.key);
     KV_RETURN_IF_ERROR(unimported->CheckAtStart());

@@ -57,7 +57,7 @@ class Directed : public testing::Test {
     first_.mover->Adopt(world_.map());
   }
   bool IsCurrent(const NodeProcess& node) const {
-    return node.mover->numbers().current_epoch == world_.map().epoch;
+    return node.mover->numbers().last_current_epoch == world_.map().epoch;
   }
 
   static bool GiveUp() { return false; }

@@ -165,13 +165,13 @@ void World::Turn(NodeProcess& node) {
   }
   // Saving the map needs a new file.
   if (node.saved_map.epoch != node.map.epoch && node.block_disk.fault == BlockDisk::Fault::kNone &&
-      node.mover->numbers().current_epoch == node.map.epoch)
+      node.mover->numbers().last_current_epoch == node.map.epoch)
     node.saved_map = node.map;
   if (now() >= node.wake_disk_at) {
     node.wake_disk_at = now() + 10 * kSecond;
     WakeSleepingThreads(node.clock);
   }
-  if (SteadyClock().Now() >= node.mover->due_at()) node.mover->Turn();
+  if (SteadyClock().Now() >= node.mover->due_at()) node.mover->DoDueWork();
   AwaitDisk(node);
 }
 

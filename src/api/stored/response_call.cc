@@ -389,7 +389,7 @@ void ResponseCall::Clear(const KvClearRequest& order, std::function<void(Json)> 
   // A server knows its model's first name. A parent has looked it up.
   if (order.model.empty() || model.empty()) clear.model = order.model;
   if (const std::string* time = request().headers.Find(kClearTimeField)) {
-    clear.ordered_at = ParseRecordTime(*time).value_or(kNever);
+    clear.clears_up_to = ParseRecordTime(*time).value_or(kNever);
   }
   shelf.Run(exchange, std::move(clear), [then = std::move(then)](const RecordResult& result) {
     Json places = Json::array();

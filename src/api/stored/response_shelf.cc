@@ -67,7 +67,7 @@ ResponseShelf::ResponseShelf(std::unique_ptr<RecordKeeper> keeper)
 void ResponseShelf::Run(const std::shared_ptr<HttpExchange>& exchange, RecordRequest request,
                         std::function<void(RecordResult)> then) {
   const std::string owner = request.owner;
-  request.deadline = UnixTimeUs() + std::chrono::microseconds(kShelfPatience).count();
+  request.caller_gives_up_at = UnixTimeUs() + std::chrono::microseconds(kShelfPatience).count();
   const bool is_stalled = std::chrono::microseconds(thread_.busy_us()) >= kShelfPatience;
   if (is_stalled && !RunsWithoutCaller(request.kind)) {
     const RecordResult refusal = {
@@ -80,7 +80,8 @@ void ResponseShelf::Run(const std::shared_ptr<HttpExchange>& exchange, RecordReq
   Job job;
   job.step = [this, caller, request = std::move(request)](TimeUs now) mutable -> RecordResult {
     if (!caller->Begin()) return {};
-    if (now > request.deadline) request.ordered_at = std::min(request.ordered_at, request.deadline);
+    if (now > request.caller_gives_up_at)
+      request.clears_up_to = std::min(request.clears_up_to, request.caller_gives_up_at);
     return keeper_->Run(request, now);
   };
   job.on_pause = [caller](const RecordResult& result) {
@@ -123,9 +124,9 @@ void ResponseShelf::TakeTurn(const std::string& owner) {
   queue->second.pop_front();
   RecordResult result = job.step(UnixTimeUs());
   numbers_.Set(keeper_->numbers());
-  if (result.resume != nullptr) {
+  if (result.next_step != nullptr) {
     job.on_pause(result);
-    job.step = std::move(result.resume);
+    job.step = std::move(result.next_step);
     queue->second.push_back(std::move(job));
   } else {
     result.is_shared |= keeper_->is_shared();

@@ -281,7 +281,7 @@ Status RunStorageNode(const NodeConfig& config, FileWatch& files,
       const StoreMap map = seat->map();
       mover->Follow(map.epoch != 0 ? map : saved.map());
       moves.Set(mover->numbers());
-      if (moves.get().current_epoch == map.epoch) saved.Save(map);
+      if (moves.get().last_current_epoch == map.epoch) saved.Save(map);
       seat->Update(ReportOf(server->numbers(), moves.get()));
     }
     if (!is_announced) {

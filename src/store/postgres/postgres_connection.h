@@ -26,6 +26,7 @@ StatusOr<std::string> PostgresAddress(const std::string& url);
 
 class PostgresConnection {
  public:
+  // The values of a statement's parameters $1, $2 and so on.
   using Values = std::initializer_list<std::variant<int64_t, std::string_view>>;
   using Rows = std::vector<std::vector<std::string>>;  // NULL is an empty string.
 
@@ -40,7 +41,8 @@ class PostgresConnection {
     int64_t statement_ms;
     int64_t lock_ms;
   };
-  static constexpr Limits kUsualLimits = {4'500, 0};
+  // This side waits for 5 s, so the database must give up a little earlier.
+  static constexpr Limits kUsualLimits = {.statement_ms = 4'500, .lock_ms = 0};
 
   Status Open();  // After a failure, the caller must Close.
   void Close();
@@ -55,7 +57,8 @@ class PostgresConnection {
   //   kUnavailable        the connection broke
   //   kDeadlineExceeded   the server is silent
   //   kAborted            the statement has reached one of `limits`
-  //   kResourceExhausted  it raised `configuration_limit_exceeded`
+  //   kResourceExhausted  it raised `configuration_limit_exceeded`, by which Kvasir's SQL functions
+  //                       refuse a response
   //   kPermissionDenied   the role lacks a privilege, or a schema
   //
   // After the first two, the statement may have been committed, and the caller must Close. After

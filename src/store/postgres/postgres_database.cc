@@ -103,7 +103,7 @@ StatusOr<PostgresDatabase::Rows> PostgresDatabase::Write(const char* sql, Values
   return Fail(rows.status(), &write_problem_);
 }
 
-StatusOr<TimeUs> PostgresDatabase::TimeAt(TimeUs moment, int tries) {
+StatusOr<TimeUs> PostgresDatabase::DatabaseTimeAt(TimeUs moment, int tries) {
   const SteadyClock clock;
   TimeUs earliest = kNever;
   for (int i = 0; i < tries; ++i) {

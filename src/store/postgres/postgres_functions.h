@@ -3,9 +3,9 @@
 //
 // That file defines the terms. In short, a row is the *text* of a response, or a *tombstone* that
 // records an erasure. It belongs to an `account` (an API key), an `owner` (a client of that key)
-// and a `scope` (a cache salt). The latest text of a conversation *keeps* the earlier ones, which
-// expire with it. The open *batch* has the recent changes of each owner's size, which are not in
-// the sums yet.
+// and a `scope` (that key with one cache salt). The latest text of a conversation *keeps* the
+// earlier ones, which expire with it. To *displace* is to evict for the quota. The open *batch* has
+// the recent changes of each owner's size, which are not in the sums yet.
 //
 // Each write is one call, so a server that freezes holds no lock. A lock on the only row of
 // `kvasir_store` orders all writes, which makes the quota exact. Reads take no lock.
@@ -13,6 +13,12 @@
 // A write brings a *stamp*: a time that its server has read from the database's clock beforehand.
 // So it keeps its place in the order however late it arrives, and a server with a wrong clock
 // erases nothing.
+//
+// The parameters have the names of their columns, and these are the others:
+//
+//   stamp_us     the stamp, in Unix microseconds
+//   clear_names  the names of the tombstones that would clear the new text (Record::ClearNames)
+//   cleared      the scope or owner to clear, or '' to delete one text (Record::cleared)
 //
 // The numbers in the SQL:
 //

@@ -53,7 +53,7 @@ void PostgresRecords::SetTime(TimeUs now) { steady_minus_unix_ = SteadyClock().N
 RecordResult PostgresRecords::Run(const RecordRequest& request, TimeUs now) {
   using enum RecordRequest::Kind;
   SetTime(now);
-  const RecordCodec& codec = request.ignores_key ? unkeyed_codec_ : codec_;
+  const RecordCodec& codec = request.is_for_unencrypted ? unencrypted_codec_ : codec_;
   Record record = codec.ClientOf(request);
   const std::vector<std::string> names = codec.TextNames(record, request.ids);
   const TimeUs used_at = request.used_at != 0 ? request.used_at : now;
@@ -72,7 +72,7 @@ RecordResult PostgresRecords::Run(const RecordRequest& request, TimeUs now) {
                         {SqlList(names), used_at})
                  .status();
   } else {
-    record.stamp = std::min(now, request.ordered_at);
+    record.stamp = std::min(now, request.clears_up_to);
     record.expires_at = now + kTombstoneLifeUs;
     std::vector<Erasure> erasures;
     for (const Record& tombstone : codec.TombstonesOf(request, record))
@@ -134,7 +134,8 @@ Status PostgresRecords::Put(Record record, const std::string& text, TimeUs used_
   codec_.Seal(text, &record);
   probe_bytes_ = std::min<int64_t>(std::ssize(record.sealed), 256 << 10);
   KV_RETURN_IF_ERROR(SetQuota());
-  KV_ASSIGN_OR_RETURN(const TimeUs stamp, database_.TimeAt(SteadyClock().Now(), /*tries=*/1));
+  KV_ASSIGN_OR_RETURN(const TimeUs stamp,
+                      database_.DatabaseTimeAt(SteadyClock().Now(), /*tries=*/1));
   const StatusOr<Rows> rows = database_.Write(
       "SELECT kvasir_add($1, $2, $3, $4, $5, $6, $7, $8, string_to_array($9, ','))::text",
       {record.name, record.scope, record.owner, record.account, record.model, used_at,
@@ -166,7 +167,7 @@ RecordResult PostgresRecords::Erase(std::vector<Erasure> erasures, TimeUs now) {
     result.failures = {{options_.address, "the rest of the erasure could not be saved", false}};
   }
   if (done.ok())
-    result.resume = std::bind_front(&PostgresRecords::Erase, this, std::move(erasures));
+    result.next_step = std::bind_front(&PostgresRecords::Erase, this, std::move(erasures));
   return result;
 }
 
@@ -176,7 +177,7 @@ StatusOr<TimeUs> PostgresRecords::DatabaseStamp(Erasure* erasure) {
   if (!erasure->database_stamp.has_value()) {
     const TimeUs moment = std::min(tombstone.stamp + steady_minus_unix_, SteadyClock().Now());
     KV_ASSIGN_OR_RETURN(erasure->database_stamp,
-                        database_.TimeAt(moment, tombstone.cleared().empty() ? 1 : 4));
+                        database_.DatabaseTimeAt(moment, tombstone.cleared().empty() ? 1 : 4));
   }
   return *erasure->database_stamp;
 }
@@ -222,7 +223,6 @@ Status PostgresRecords::SetQuota() {
   return rows.status();
 }
 
-// True if more is to do.
 bool PostgresRecords::TendDatabase() {
   if (!database_.Query("SELECT FROM kvasir_now()").ok()) return false;
   const StatusOr<Rows> rows = database_.Write(kTendResponses, {});

@@ -25,17 +25,21 @@ class PostgresRecords final : public RecordKeeper {
  public:
   struct Options {
     std::string url;
-    std::string address;     // From PostgresAddress.
-    uint64_t max_bytes = 0;  // Sets the quota for all servers; 0 keeps one that was set.
-    // The local SQLite tables in which unfinished erasures survive a restart.
+    std::string address;  // From PostgresAddress.
+    // Sets the quota for all servers. 0 keeps a quota that was set before, and otherwise means no
+    // limit. A quota of exactly 1 GiB is not kept, because new tables begin with that value.
+    uint64_t max_bytes = 0;
+    // The local SQLite tables in which unfinished erasures survive a restart (WaitingErasures).
+    // Without any, those erasures end with the process.
     std::vector<RecordTable::Options> outboxes;
-    std::optional<BlockCodec::Key> key;  // The store key, with which responses are encrypted.
-    std::function<void(const std::string& line)> log;
+    std::optional<BlockCodec::Key> key;                // `--store-key`; nullopt encrypts nothing.
+    std::function<void(const std::string& line)> log;  // Must be set.
   };
 
   explicit PostgresRecords(Options options) : options_(std::move(options)) {}
 
-  // Fails for a wrong login, database, setting or privilege. An outage is no error.
+  // Call it at the start. It does what PostgresDatabase::CheckAccess does, and sets the quota. An
+  // outage is no error.
   Status CheckAccess();
 
   RecordResult Run(const RecordRequest& request, TimeUs now) override;
@@ -59,24 +63,25 @@ class PostgresRecords final : public RecordKeeper {
   StatusOr<bool> EraseSome(Erasure* erasure);  // Deletes one batch. True once nothing is left.
   bool RepeatErasure();  // Retries one unfinished erasure. True if it made progress.
   Status SetQuota();
-  bool TendDatabase();
+  bool TendDatabase();  // One step of background work. True if more is left.
   // After a failed write, inserts and deletes a row to see if writes work again.
   void ProbeWrites();
-  void SetTime(TimeUs now);
+  void SetTime(TimeUs now);  // Updates `steady_minus_unix_`.
 
   const Options options_;
   const RecordCodec codec_{options_.key};
-  const RecordCodec unkeyed_codec_{std::nullopt};  // For responses from before the store key.
+  const RecordCodec unencrypted_codec_{std::nullopt};  // For responses from before the store key.
   WaitingErasures waiting_{options_.outboxes, codec_.Name("outbox", options_.address)};
   PostgresDatabase database_{options_.url, options_.address};
   bool must_set_quota_ = true;
-  // A lower quota takes effect only after an hour. This is the one of which the log has warned, or
-  // 0.
+  // A quota that would evict responses takes effect only after an hour. This is the waiting quota
+  // of which the log has warned; 0 if there is none.
   uint64_t warned_quota_ = 0;
   // ProbeWrites imitates the last response: its hashes, and its size up to a limit.
   Record probe_;
   int64_t probe_bytes_ = 0;
-  TimeUs steady_minus_unix_ = 0;  // The offset between the two clocks, which SetTime updates.
+  // Added to a Unix time of this machine, it gives that moment on the machine's steady clock.
+  TimeUs steady_minus_unix_ = 0;
   RecordNumbers numbers_;
   RecordLog log_{options_.log};
 };

@@ -2,8 +2,10 @@
 //
 //   kvasir_responses  A row is the *text* of a response, or a *tombstone* that records an erasure.
 //                     It belongs to an `account` (an API key), an `owner` (a client of that key)
-//                     and a `scope` (a cache salt). `sealed` is the text with a checksum, or
-//                     encrypted. `stamp` orders texts and erasures.
+//                     and a `scope` (that key with one cache salt). These, `model` and the row's
+//                     key `name` are hashes (store/records/record.h). `sealed` is the text with a
+//                     checksum, or encrypted. `stamp` orders texts and erasures. `used_at`, in Unix
+//                     microseconds, orders evictions, which the SQL calls *displacing*.
 //   kvasir_shares     The bytes and tombstones of each owner, for the quota. A text counts with its
 //                     size plus 512 bytes for its row.
 //   kvasir_store      One row with the schema's version, the quota, and the sums of all owners.
@@ -12,21 +14,24 @@
 // present *batch* number, the open batch. About once a second, kvasir_close_batch
 // (postgres_functions.h) adds those rows to the sums, and opens the next batch.
 //
-// A dump of 0.5.0 must still be restored, and `pg_restore --clean` drops its objects by name. So no
-// table, index or trigger of 0.5.0 is renamed, and no table or view is added. See
+// A dump of Kvasir 0.5.0 must still be restored, and `pg_restore --clean` drops its objects by
+// name. So no table, index or trigger of 0.5.0 is renamed, and no table or view is added. See
 // docs/dev/RECORDS.md.
 #ifndef KVASIR_STORE_POSTGRES_POSTGRES_SCHEMA_H_
 #define KVASIR_STORE_POSTGRES_POSTGRES_SCHEMA_H_
 
 namespace kvasir {
 
-// Whether the tables exist, and whether they have been migrated.
+// Returns one row with two columns, each "true" or "false": whether the tables exist, and whether
+// they have been migrated from the form of 0.5.0.
 inline constexpr const char* kPostgresState = R"sql(
 SELECT (to_regclass('kvasir_store') IS NOT NULL)::text, EXISTS (
   SELECT FROM pg_attribute WHERE attrelid = to_regclass('kvasir_store') AND attname = 'batch')::text)sql";
 
 // The body of a DO block with the variable `may_create`. It creates the tables as 0.5.0 had them, and
 // migrates them. The advisory lock, "kvasir" in ASCII, orders servers that start together.
+// The setting `kvasir.counting` is on while a function rewrites kvasir_shares, so that the trigger
+// `restore` does not take those rows for a dump's and drop them.
 inline constexpr const char* kPostgresTables = R"sql(
 PERFORM pg_advisory_xact_lock(x'6b7661736972'::bigint);
 SET LOCAL lock_timeout = '500ms';  -- Other servers' reads queue behind a migration that waits.

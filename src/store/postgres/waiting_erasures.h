@@ -1,5 +1,5 @@
-// WaitingErasures: the erasures of stored responses that a PostgreSQL database has not confirmed
-// yet.
+// WaitingErasures: the erasures of stored responses that a PostgreSQL database has not finished
+// yet, because it is unreachable or because they take several steps.
 //
 // Each erasure is a tombstone (store/records/record.h). They are kept in memory, where each read
 // checks them. They are also written to local SQLite tables in several folders, so that they
@@ -22,20 +22,24 @@ namespace kvasir {
 class WaitingErasures {
  public:
   struct Erasure {
-    Record tombstone;                           // Its stamp follows this machine's clock.
-    std::optional<TimeUs> database_stamp = {};  // The same moment on the database's clock.
+    Record tombstone;  // Its stamp follows this machine's clock.
+    // The same moment on the database's clock; nullopt until the caller has asked the database.
+    std::optional<TimeUs> database_stamp = {};
   };
 
-  // `outbox` is an id of the database. It tells its erasures from those for others in the same
-  // tables.
+  // Loads the erasures that wait in `tables`. Erasures for several PostgreSQL databases may share
+  // those tables, so each has a label. `outbox` is the label of this database, and is not empty.
   WaitingErasures(const std::vector<RecordTable::Options>& tables, std::string outbox);
 
-  bool Add(const Erasure& erasure);  // True if it survives a restart.
-  // Forgets the erasure of this name, unless it is a later one. False if a table still has it.
+  // Of two erasures with one name, the later is kept. True if a table has saved it, so that it
+  // survives a restart. Otherwise it waits only in memory, or is dropped if too many wait there.
+  bool Add(const Erasure& erasure);
+  // Forgets the erasure with the name of `tombstone`, unless its stamp is later. False if a table
+  // could not be updated, so that the erasure may be loaded again.
   bool Remove(const Record& tombstone);
   // These return nullptr if there is none. Add and Remove invalidate the pointer.
   Erasure* Find(const std::string& name);
-  Erasure* First();
+  Erasure* First();  // By name, and not by age.
 
   // Does the tables' background work. Call it every second, and at once if it returns true.
   bool Tend(TimeUs now);

@@ -10,13 +10,13 @@ namespace {
 RecordResult CombineErasures(std::vector<RecordResult> parts) {
   RecordResult combined;
   for (const RecordResult& part : parts) combined.AddFailures(part.failures);
-  const auto is_unfinished = [](const RecordResult& part) { return part.resume != nullptr; };
+  const auto is_unfinished = [](const RecordResult& part) { return part.next_step != nullptr; };
   if (std::ranges::none_of(parts, is_unfinished)) return combined;
   // Between two steps, a failure means that a restart would forget the erasure.
   std::erase_if(combined.failures, [](const UnconfirmedDrop& each) { return each.will_retry; });
-  combined.resume = [parts = std::move(parts)](TimeUs now) mutable {
+  combined.next_step = [parts = std::move(parts)](TimeUs now) mutable {
     for (RecordResult& part : parts) {
-      if (const auto step = std::exchange(part.resume, nullptr)) part = step(now);
+      if (const auto step = std::exchange(part.next_step, nullptr)) part = step(now);
     }
     return CombineErasures(std::move(parts));
   };
@@ -29,19 +29,20 @@ RecordResult RecordChain::Run(const RecordRequest& request, TimeUs now) {
   using enum RecordRequest::Kind;
   if (request.kind == kGet) return Get(request, now);
   const bool is_clear = request.kind == kClearScope || request.kind == kClearOwner;
-  const bool erases_without_key =
-      options_.has_key && (is_clear || (request.kind == kDelete && MayBeWithoutKey(request, now)));
+  const bool erases_unencrypted =
+      options_.has_store_key &&
+      (is_clear || (request.kind == kDelete && MayBeUnencrypted(request, now)));
   RecordResult result = options_.database->Run(request, now);
-  if (!erases_without_key) return result;
-  return CombineErasures({std::move(result), RunWithoutKey(request, now)});
+  if (!erases_unencrypted) return result;
+  return CombineErasures({std::move(result), RunOnUnencrypted(request, now)});
 }
 
 RecordResult RecordChain::Get(RecordRequest request, TimeUs now) const {
   RecordResult result = options_.database->Run(request, now);
   const auto is_known = [&result](const std::string& id) { return result.texts.contains(id); };
   std::erase_if(request.ids, is_known);
-  if (!request.ids.empty() && options_.has_key && request.precedes_deletion) {
-    RecordResult plain = RunWithoutKey(request, now);
+  if (!request.ids.empty() && options_.has_store_key && request.precedes_deletion) {
+    RecordResult plain = RunOnUnencrypted(request, now);
     result.texts.merge(plain.texts);
     result.AddFailures(plain.failures);
     std::erase_if(request.ids, is_known);
@@ -51,15 +52,15 @@ RecordResult RecordChain::Get(RecordRequest request, TimeUs now) const {
   return result;
 }
 
-RecordResult RecordChain::RunWithoutKey(RecordRequest request, TimeUs now) const {
-  request.ignores_key = true;
+RecordResult RecordChain::RunOnUnencrypted(RecordRequest request, TimeUs now) const {
+  request.is_for_unencrypted = true;
   return options_.database->Run(request, now);
 }
 
 // A salt can be guessed against a tombstone with a plain name, so a deletion leaves none in vain.
-bool RecordChain::MayBeWithoutKey(RecordRequest deletion, TimeUs now) const {
+bool RecordChain::MayBeUnencrypted(RecordRequest deletion, TimeUs now) const {
   deletion.kind = RecordRequest::Kind::kGet;
-  const RecordResult found = RunWithoutKey(std::move(deletion), now);
+  const RecordResult found = RunOnUnencrypted(std::move(deletion), now);
   return !found.texts.empty() || !found.failures.empty();
 }
 

@@ -1,9 +1,9 @@
 // RecordChain: wraps a server's database of stored responses, and looks in two older places for
 // them.
 //
-// 1. With `--store-key`, responses are encrypted. The database may still have plain ones from
-//    before that key was set. Those are never served, because the key cannot authenticate them, but
-//    deletions and clears erase them too.
+// 1. With a store key (`--store-key`), responses are encrypted. The database may still have
+//    unencrypted ones from before. Those are never served, because the key cannot authenticate
+//    them, but deletions and clears erase them too.
 // 2. A remote store of KV may still have responses that `kvasir import` has not copied. Looking up
 //    one of those gives a failure that asks for the import, and not "unknown id".
 //
@@ -25,9 +25,9 @@ class RecordChain final : public RecordKeeper {
  public:
   struct Options {
     std::unique_ptr<RecordKeeper> database;
-    bool has_key = false;  // The server has a store key.
-    // Returns the remote stores that may have the request's ids (UnimportedTexts::Find). It is
-    // empty without a remote store.
+    bool has_store_key = false;
+    // Returns a failure for each remote store that may have one of the request's ids, stored after
+    // `cleared_at` (UnimportedTexts::Find). It is nullptr if the server has no remote store.
     std::function<std::vector<UnconfirmedDrop>(const RecordRequest&, TimeUs cleared_at)>
         find_unimported = nullptr;
   };
@@ -43,9 +43,9 @@ class RecordChain final : public RecordKeeper {
 
  private:
   RecordResult Get(RecordRequest request, TimeUs now) const;
-  RecordResult RunWithoutKey(RecordRequest request, TimeUs now) const;
-  // Whether the response to delete may be a plain one from before the store key.
-  bool MayBeWithoutKey(RecordRequest deletion, TimeUs now) const;
+  RecordResult RunOnUnencrypted(RecordRequest request, TimeUs now) const;
+  // Whether the response to delete may be an unencrypted one from before the store key.
+  bool MayBeUnencrypted(RecordRequest deletion, TimeUs now) const;
 
   const Options options_;
 };

@@ -26,9 +26,12 @@ namespace kvasir {
 
 class RecordDatabase {
  public:
+  // What a transaction does.
   // On a full disk, storing may use half of the reserve, and erasing all of it.
   enum class Purpose : uint8_t { kRead, kStore, kErase };
+  // The values of a statement's `?` parameters, in order. Strings are bound as blobs.
   using Values = std::initializer_list<std::variant<int64_t, std::string_view>>;
+  // A row of a result, valid only during the call of OnRow. Columns count from 0.
   struct Row {
     int64_t Number(int column) const;
     std::string Bytes(int column) const;
@@ -36,14 +39,15 @@ class RecordDatabase {
     sqlite3_stmt* statement;
   };
   using OnRow = std::function<void(const Row&)>;
+  // The code of an error that a full disk, or the file system's quota, has caused.
   static constexpr StatusCode kDiskIsFull = StatusCode::kUnavailable;
 
-  // With an empty path, it is in memory.
+  // The file is opened at its first use. If `disk` has an empty path, the database is in memory.
   explicit RecordDatabase(FolderDisk disk);
   ~RecordDatabase() { Close(); }
 
-  // Runs `work` in a transaction. If the disk is full, it frees space and runs `work` again. With
-  // kRead, it skips `work` while the database IsUnused.
+  // Runs `work` in a transaction, which is rolled back if `work` fails. If the disk is full, it
+  // frees space and runs `work` again. With kRead, it succeeds without `work` while IsUnused().
   Status Transact(Purpose purpose, const std::function<Status()>& work);
   // Runs one statement, and returns the first column of its last row, or 0 if it has no rows.
   // REQUIRES: within Transact; `sql` is a constant, because statements are cached by its address.
@@ -52,14 +56,16 @@ class RecordDatabase {
   Status Do(std::string_view sql, Values values = {}, const OnRow& on_row = nullptr) {
     return Run(sql, values, on_row).status();
   }
-  // As Run, but as a transaction of its own.
+  // As Run, for a query outside Transact. It returns 0 without running `sql` while IsUnused().
   StatusOr<int64_t> Read(std::string_view sql, Values values = {}, const OnRow& on_row = nullptr);
   // Overwrites the content of a response with zeros, in transactions that need little space. This
-  // erases a response that is too large to delete on a full disk.
+  // erases a response that is too large to delete on a full disk. Its row stays, and
+  // RecordTable::Tend deletes it later. `name` is its Record::name.
   Status Shred(std::string_view name);
-  void FillReserve();
+  void FillReserve();  // Sets the reserve aside, as far as the disk has room.
   // Whether the tables that group responses into conversations (record_renewal.h) are on the disk.
   // If not, they exist only in memory, and the caller must leave them empty.
+  // REQUIRES: within Transact, which opens the file.
   bool keeps_conversations() const { return keeps_conversations_; }
   bool IsUnused() const;  // True while nothing was ever written.
 

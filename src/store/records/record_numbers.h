@@ -14,13 +14,14 @@ namespace kvasir {
 
 struct RecordNumbers {
   std::string problem = {};  // Why responses cannot be stored, read or erased; empty if they can.
-  uint64_t bytes = 0;
+  uint64_t bytes = 0;        // The stored responses, with a fixed overhead for each.
+  // The quota. SQLite without a quota reports what its disk has room for. 0: not known yet.
   uint64_t limit_bytes = 0;
   // The rest are totals since this process started.
   uint64_t displaced_count = 0;  // Responses that were evicted because the quota was full.
   uint64_t expired_count = 0;
   uint64_t corrupt_count = 0;  // Times that a corrupt response was read.
-  // Records of erasures that were forgotten for lack of room.
+  // Tombstones, which record erasures (record.h), that were dropped early for lack of room.
   uint64_t dropped_tombstone_count = 0;
 
   void AppendTo(PrometheusText* out) const;
@@ -29,10 +30,12 @@ struct RecordNumbers {
 // What a server logs when it has created its database.
 std::string NewDatabaseLine(const std::string& address);
 
-// Logs the problems and losses that a series of RecordNumbers shows. Thread: one.
+// Logs when a problem begins or ends, and, at most every ten minutes, how many responses were
+// evicted. Thread: one.
 class RecordLog {
  public:
   explicit RecordLog(std::function<void(const std::string& line)> log) : log_(std::move(log)) {}
+  // Logs what has changed since the numbers of the earlier calls.
   void Note(const RecordNumbers& numbers, TimeUs now);
 
  private:

@@ -16,7 +16,8 @@
 
 namespace kvasir {
 
-// Lets the responses with these names expire at `expires_at`, unless they have expired by `now`.
+// Postpones the expiry of the responses with these names (Record::name) to `expires_at`. It skips
+// those that are missing, have expired by `now`, or expire later anyway.
 // If a client has continued from an earlier turn, the conversation has two branches, and must be
 // split. That rewrites either the common turns or those of the other branch, whichever are fewer.
 // REQUIRES: within Transact; database.keeps_conversations().

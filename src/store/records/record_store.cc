@@ -18,16 +18,16 @@ constexpr size_t kMaxUnsavedErasures = 100'000;
 RecordResult RecordStore::Run(const RecordRequest& request, TimeUs now) {
   using enum RecordRequest::Kind;
   for (const Record& noted : NotedErasures(address())) KeepUnsaved(noted);
-  const RecordCodec& codec = request.ignores_key ? unkeyed_codec_ : codec_;
+  const RecordCodec& codec = request.is_for_unencrypted ? unencrypted_codec_ : codec_;
   Record record = codec.ClientOf(request);
   const std::vector<std::string> names = codec.TextNames(record, request.ids);
   const TimeUs expires_at = (request.used_at != 0 ? request.used_at : now) + kRecordLifeUs;
-  if (request.kind == kRenew) return Failure(table_.Renew(names, expires_at, now));
+  if (request.kind == kRenew) return ResultOf(table_.Renew(names, expires_at, now));
 
   RecordQuery query = {names, names};
   for (const std::string& name : record.ClearNames()) query.tombstones.push_back(name);
   RecordsByName texts, tombstones;
-  RecordResult result = Failure(Look(query, now, &texts, &tombstones));
+  RecordResult result = ResultOf(FindUnexpired(query, now, &texts, &tombstones));
   for (const std::string& name : record.ClearNames()) {
     if (tombstones.contains(name))
       result.cleared_at = std::max(result.cleared_at, tombstones[name].stamp);
@@ -48,20 +48,19 @@ RecordResult RecordStore::Run(const RecordRequest& request, TimeUs now) {
   if (request.kind == kPut) {
     record.name = names.front();
     record.expires_at = expires_at;
-    if (tombstones.contains(record.name)) return Failure(Internal("its id was deleted"));
+    if (tombstones.contains(record.name)) return ResultOf(Internal("its id was deleted"));
     if (texts.contains(record.name)) return {};  // An answer that was handed over may end twice.
-    return Failure(Put(std::move(record), request.text));
+    return ResultOf(Put(std::move(record), request.text));
   }
   if (request.kind == kDelete && texts.contains(names.front()))
     record.expires_at = std::max(record.expires_at, texts[names.front()].expires_at);
-  record.stamp = std::min(record.stamp, request.ordered_at);
+  record.stamp = std::min(record.stamp, request.clears_up_to);
   return Erase(codec.TombstonesOf(request, record), /*is_new=*/record.stamp >= now,
-               request.deadline);
+               request.caller_gives_up_at);
 }
 
-// Finds the live records, of which the unsaved tombstones are known even if the table fails.
-Status RecordStore::Look(const RecordQuery& query, TimeUs now, RecordsByName* texts,
-                         RecordsByName* tombstones) {
+Status RecordStore::FindUnexpired(const RecordQuery& query, TimeUs now, RecordsByName* texts,
+                                  RecordsByName* tombstones) {
   StatusOr<std::vector<Record>> found = table_.Find(query);
   const Status status = found.status();
   for (Record& record : std::move(found).value_or(std::vector<Record>())) {
@@ -95,12 +94,13 @@ Status RecordStore::Put(Record record, const std::string& text) {
 
 // A clock that was set back leaves texts that seem later than a clear. A new clear then takes their
 // stamp, but one that is repeated leaves them. Texts from after its caller's deadline may really be later.
-RecordResult RecordStore::Erase(std::vector<Record> tombstones, bool is_new, TimeUs deadline) {
+RecordResult RecordStore::Erase(std::vector<Record> tombstones, bool is_new,
+                                TimeUs caller_gives_up_at) {
   Status status;
   for (Record& tombstone : tombstones) {
     StatusOr<TimeUs> survivor = Save(tombstone);
-    const bool is_late = UnixTimeUs() > deadline;
-    const TimeUs latest = std::min(survivor.value_or(0), is_late ? deadline : kNever);
+    const bool is_late = UnixTimeUs() > caller_gives_up_at;
+    const TimeUs latest = std::min(survivor.value_or(0), is_late ? caller_gives_up_at : kNever);
     if (is_new && latest > tombstone.stamp) {
       tombstone.stamp = latest;
       tombstone.expires_at = latest + kTombstoneLifeUs;
@@ -108,10 +108,9 @@ RecordResult RecordStore::Erase(std::vector<Record> tombstones, bool is_new, Tim
     }
     status.Update(survivor.status());
   }
-  return status.ok() ? Sweep(std::move(tombstones)) : Failure(status);
+  return status.ok() ? Sweep(std::move(tombstones)) : ResultOf(status);
 }
 
-// Returns what RecordTable::Merge does.
 StatusOr<TimeUs> RecordStore::Save(const Record& tombstone) {
   StatusOr<TimeUs> survivor = table_.Merge(tombstone);
   if (!survivor.ok()) {
@@ -129,8 +128,8 @@ StatusOr<TimeUs> RecordStore::Save(const Record& tombstone) {
 RecordResult RecordStore::Sweep(std::vector<Record> tombstones) {
   for (; !tombstones.empty(); tombstones.pop_back()) {
     const StatusOr<bool> has_more = table_.Sweep(tombstones.back().name);
-    if (!has_more.ok()) return Failure(has_more.status(), /*will_retry=*/true);
-    if (*has_more) return {.resume = [this, tombstones](TimeUs) { return Sweep(tombstones); }};
+    if (!has_more.ok()) return ResultOf(has_more.status(), /*will_retry=*/true);
+    if (*has_more) return {.next_step = [this, tombstones](TimeUs) { return Sweep(tombstones); }};
   }
   return {};
 }
@@ -139,7 +138,6 @@ void RecordStore::KeepUnsaved(const Record& tombstone) {
   if (unsaved_.size() < kMaxUnsavedErasures) KeepLatest(tombstone, &unsaved_);
 }
 
-// True if it has succeeded.
 bool RecordStore::SaveOneUnsaved(TimeUs now) {
   if (unsaved_.empty() || unsaved_pause_.Lasts(now)) return false;
   const bool is_saved = Save(Record(unsaved_.begin()->second)).ok();
@@ -151,7 +149,7 @@ bool RecordStore::SaveOneUnsaved(TimeUs now) {
   return is_saved;
 }
 
-RecordResult RecordStore::Failure(const Status& status, bool will_retry) const {
+RecordResult RecordStore::ResultOf(const Status& status, bool will_retry) const {
   if (status.ok()) return {};
   return {.failures = {{address(), std::string(MessageOf(status)), will_retry}}};
 }

@@ -25,7 +25,7 @@ class RecordStore final : public RecordKeeper {
  public:
   struct Options {
     RecordTable::Options table = {};
-    std::optional<BlockCodec::Key> key = {};  // The store key, with which responses are encrypted.
+    std::optional<BlockCodec::Key> key = {};  // `--store-key`; nullopt encrypts nothing.
     std::function<void(const std::string& line)> log = [](const std::string&) {};
     std::string refusal = {};  // If it is set, storing a response fails with this message.
   };
@@ -39,27 +39,29 @@ class RecordStore final : public RecordKeeper {
   std::string address() const override { return options_.table.folder.path; }
 
  private:
-  // Finds the unexpired records of the query.
-  Status Look(const RecordQuery& query, TimeUs now, RecordsByName* texts,
-              RecordsByName* tombstones);
+  // Adds the unsaved tombstones of the query too, even if the table fails.
+  Status FindUnexpired(const RecordQuery& query, TimeUs now, RecordsByName* texts,
+                       RecordsByName* tombstones);
   // Decodes a response into `result`, or adds a failure if it is corrupt.
   void Open(const RecordCodec& codec, const Record& text, const std::string& id,
             RecordResult* result);
   Status Put(Record record, const std::string& text);
-  // `is_new`: the erasure was ordered just now, and is not the repetition of an earlier one.
-  RecordResult Erase(std::vector<Record> tombstones, bool is_new, TimeUs deadline);
+  // `is_new`: the erasure was ordered just now, and is not the repetition of an earlier one. Only a
+  // new clear also takes the texts that seem later than itself because the clock was set back.
+  RecordResult Erase(std::vector<Record> tombstones, bool is_new, TimeUs caller_gives_up_at);
+  // Returns what RecordTable::Merge does. After a failure, the tombstone is kept for a retry.
   StatusOr<TimeUs> Save(const Record& tombstone);
   RecordResult Sweep(std::vector<Record> tombstones);  // Deletes one batch of their responses.
   void KeepUnsaved(const Record& tombstone);
-  bool SaveOneUnsaved(TimeUs now);
-  RecordResult Failure(const Status& status, bool will_retry = false) const;
+  bool SaveOneUnsaved(TimeUs now);  // True if it has saved one.
+  RecordResult ResultOf(const Status& status, bool will_retry = false) const;
 
   const Options options_;
   const RecordCodec codec_{options_.key};
-  const RecordCodec unkeyed_codec_{std::nullopt};  // For responses from before the store key.
+  const RecordCodec unencrypted_codec_{std::nullopt};  // For responses from before the store key.
   RecordTable table_{options_.table};
-  RecordsByName unsaved_;  // The tombstones that the table has refused.
-  GrowingPause unsaved_pause_{1'000'000, 60'000'000};
+  RecordsByName unsaved_;                              // The tombstones that the table has refused.
+  GrowingPause unsaved_pause_{1'000'000, 60'000'000};  // Between tries to save them.
   uint64_t corrupt_count_ = 0;
   RecordLog log_{options_.log};
 };

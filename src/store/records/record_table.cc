@@ -133,7 +133,7 @@ Status RecordTable::Remove(std::span<const Record> texts) {
   });
 }
 
-// A name keeps its first text, and takes the later expiry. True if the text is added.
+// A name keeps its first text, and takes the later expiry.
 StatusOr<bool> RecordTable::MergeText(const Record& text) {
   KV_ASSIGN_OR_RETURN(const bool is_covered, IsCovered(text));
   if (is_covered) return false;
@@ -164,7 +164,6 @@ Status RecordTable::MergeTombstone(const Record& tombstone, std::string_view out
   return covered == 0 ? OkStatus() : database_.Do("REPLACE INTO unfinished VALUES (?)", {id});
 }
 
-// Returns the row's id.
 StatusOr<int64_t> RecordTable::Insert(const Record& record, TimeUs expires_at,
                                       std::string_view outbox) {
   return database_.Run(
@@ -364,8 +363,7 @@ StatusOr<bool> RecordTable::Expire(TimeUs now) {
       {from, now}, &numbers_.expired_count);
 }
 
-// True if it has dropped some.
-bool RecordTable::BoundTombstones() {
+bool RecordTable::DropExcessTombstones() {
   const auto max_count =
       static_cast<int64_t>(std::max(numbers_.limit_bytes / 4, kMemoryRecordsBytes) / kRowBytes);
   const int64_t excess =
@@ -399,7 +397,7 @@ bool RecordTable::Tend(TimeUs now) {
     database_.FillReserve();
     const std::string shredded = unfinished(/*is_tombstone=*/false);
     const auto remove = [&] { return database_.Do(kDeleteRecord, {shredded, 0}); };
-    if ((!shredded.empty() && database_.Transact(kStore, remove).ok()) || BoundTombstones())
+    if ((!shredded.empty() && database_.Transact(kStore, remove).ok()) || DropExcessTombstones())
       return true;
     tidied_at_ = now;
   }

@@ -1,9 +1,9 @@
 // RecordTable: stored responses in SQLite, in a directory or in one process's memory.
 //
 // A record is a *text*, which is one response, or a *tombstone*, which erases one text or, as a
-// *clear*, all earlier texts of a client (record.h). A tombstone hides its texts at once, and Sweep
-// deletes them. A tombstone that must still be sent to another database is in that database's
-// *outbox*.
+// *clear*, all earlier texts of a scope or an owner (record.h). A tombstone hides its texts at
+// once, and Sweep deletes them. A tombstone that must still be sent to another database is in an
+// *outbox*, which is a label that the caller has chosen for that database.
 //
 // Above its quota, the table *displaces* (evicts) texts. It takes the account (API key) with the
 // most bytes, and within that the owner (client) with the most. So an account below an equal share
@@ -32,7 +32,8 @@
 
 namespace kvasir {
 
-// The quota of a table in memory.
+// The quota of a table in memory. It is also the least room that any table gives its tombstones,
+// and that a table without a quota gives its texts.
 inline constexpr uint64_t kMemoryRecordsBytes = uint64_t{64} << 20;
 
 class RecordTable {
@@ -46,15 +47,17 @@ class RecordTable {
   explicit RecordTable(Options options) : options_(std::move(options)) {}
 
   // Durably adds a record. If the table has it already, the later stamp of a tombstone and the
-  // later expiry win. For a tombstone, it also does the first Sweep, and `outbox` puts it into that
-  // outbox. For a clear, returns the latest stamp among the client's texts that are too new for it
-  // to cover. By that, the caller notices a clock that was set back. Returns 0 in all other cases.
-  // kResourceExhausted: the text's conversation is larger than its owner's share.
+  // later expiry win. A text that a tombstone covers is left out, which is no error. A tombstone
+  // gets its first Sweep, and goes into `outbox` unless that is empty.
+  //
+  // The result is 0, unless the record is a clear and some texts of its scope or owner are too new
+  // for it to cover. Then it is their latest stamp, by which the caller notices a clock that was
+  // set back. kResourceExhausted: the text's conversation is larger than its owner's share.
   StatusOr<TimeUs> Merge(const Record& record, std::string_view outbox = "");
   // Merges many records in one transaction. It leaves out the texts that have no room, and does no
   // Sweep.
   Status MergeWithoutDisplacing(std::span<const Record> records);
-  // Deletes the texts with these names, and leaves no tombstone.
+  // Deletes the texts that have the names of these records, and leaves no tombstone.
   Status Remove(std::span<const Record> texts);
   // Deletes a batch of the texts under the tombstone of this name. True if more may be left.
   StatusOr<bool> Sweep(const std::string& name);
@@ -63,11 +66,13 @@ class RecordTable {
   Status Renew(const std::vector<std::string>& names, TimeUs expires_at, TimeUs now);
 
   // Returns the records of the query that exist, also expired ones that Expire has not removed yet.
+  // Texts that a tombstone covers are left out.
   StatusOr<std::vector<Record>> Find(const RecordQuery& query);
   // All records in an outbox, or with "" all that are in none. The contents are not read: in a
-  // text, `sealed` has only its size, in decimal digits.
+  // text, `sealed` has only its size plus kRowBytes, in decimal digits.
   StatusOr<std::vector<Record>> List(std::string_view outbox);
-  Status MarkSent(const Record& tombstone);       // Takes it out of its outbox.
+  // Takes the tombstone out of its outbox, unless a later one of its name has replaced it.
+  Status MarkSent(const Record& tombstone);
   StatusOr<std::vector<std::string>> Outboxes();  // The names of those that are not empty.
 
   // Deletes a batch of expired records. True if more may be left.
@@ -83,16 +88,21 @@ class RecordTable {
  private:
   using enum RecordDatabase::Purpose;
 
+  // The stored record, even if it is covered or expired.
   StatusOr<std::optional<Record>> Held(const std::string& name, bool is_tombstone);
   StatusOr<bool> IsCovered(const Record& text);
+  // Returns the new row's id.
   StatusOr<int64_t> Insert(const Record& record, TimeUs expires_at, std::string_view outbox);
-  StatusOr<bool> MergeText(const Record& text);
+  StatusOr<bool> MergeText(const Record& text);  // True if it is added, and not just renewed.
   Status MergeTombstone(const Record& tombstone, std::string_view outbox);
+  // Evicts texts until the quota is met, and sets `count` to their number.
   Status Displace(const Record& added, uint64_t* count);
+  // Deletes some of the rows that the query `select` gives, and adds the number of texts among them
+  // to `text_count`. False if there were none.
   StatusOr<bool> DeleteBatch(std::string_view select, RecordDatabase::Values values,
                              uint64_t* text_count);
-  bool BoundTombstones();
-  uint64_t MeasureLimit(int64_t used_bytes);
+  bool DropExcessTombstones();                // True if it has dropped some.
+  uint64_t MeasureLimit(int64_t used_bytes);  // The quota, or else the room on the disk.
   StatusOr<bool> HasRoomFor(const Record& text);
 
   const Options options_;

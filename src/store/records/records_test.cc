@@ -356,9 +356,9 @@ TEST_F(RecordStoreTest, AClearLeavesWhatWasStoredAfterItsCallerGaveUp) {
   for (int id = 0; id < 600; ++id) ASSERT_TRUE(Do(kPut, {std::to_string(id)}, 1));
   ASSERT_TRUE(Do(kPut, {"later"}, 20));  // By another server, while the clear's first step hangs.
   RecordRequest clear = {kClearScope, "key", "client", "salt"};
-  clear.deadline = 10;
+  clear.caller_gives_up_at = 10;
   RecordResult result = store_.Run(clear, 5);
-  while (result.resume != nullptr) result = result.resume(30);
+  while (result.next_step != nullptr) result = result.next_step(30);
   EXPECT_EQ(Get("599", 31), "");
   EXPECT_EQ(Get("later", 31), "first");
 }
@@ -374,7 +374,7 @@ TEST_F(RecordStoreTest, ARenewalRevivesNothing) {
 
 TEST_F(RecordStoreTest, ALargeClearHoldsAtOnceAndIsFinishedEvenWithoutItsCaller) {
   for (int id = 0; id < 600; ++id) ASSERT_TRUE(Do(kPut, {std::to_string(id)}, 1));
-  EXPECT_NE(store_.Run({kClearScope, "key", "client", "salt"}, 2).resume, nullptr);
+  EXPECT_NE(store_.Run({kClearScope, "key", "client", "salt"}, 2).next_step, nullptr);
   EXPECT_EQ(Get("599", 3), "");
   ASSERT_TRUE(Do(kPut, {"later"}, 4));
   for (bool more = true; more;) more = store_.Tend(5);

@@ -169,7 +169,7 @@ class BlockPass {
     BlockHash place = block.key.root;
     if (block.label.run != 0)
       std::memcpy(place.bytes.data(), &block.label.run, sizeof(block.label.run));
-    CopyFacts facts = pass_.FactsOf(place, /*stays=*/block.label.run == 0);
+    CopyFacts facts = pass_.FactsOf(place, /*is_place_unknown=*/block.label.run == 0);
     if (block.label.copies != 0) facts.copies = static_cast<uint32_t>(block.label.copies);
     for (size_t node = 0; node < stocks.size(); ++node) {
       if (const auto& stock = stocks[node])

@@ -22,7 +22,7 @@ void CatchUp::NoteMap(const StoreMap& map, TimeUs now) {
 
 void CatchUp::NoteRound(const StoreMap& map, const Round& round, TimeUs now) {
   // This node now has all tombstones up to that map. Nodes that left later may have others.
-  const uint64_t known_epoch = std::max(standing_.current_epoch, round.current_epoch);
+  const uint64_t known_epoch = std::max(standing_.current_epoch, round.last_current_epoch);
   const bool misses_a_witness = std::ranges::any_of(map.terms, [&](const auto& each) {
     return each.second.IsAwaited(now) && each.second.last_epoch > known_epoch &&
            !round.drained.contains(each.first);

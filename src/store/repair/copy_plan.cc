@@ -14,7 +14,7 @@ std::vector<uint32_t> KeepersOf(const CopyFacts& facts) {
   std::erase_if(keepers, [&](uint32_t node) { return facts.states[node] == CopyState::kFull; });
   std::ranges::stable_sort(keepers, {}, [&](uint32_t node) {
     if (facts.states[node] == CopyState::kMustEvict) return 2;
-    return facts.stays && !IsHolder(facts.states[node]) ? 1 : 0;
+    return facts.is_place_unknown && !IsHolder(facts.states[node]) ? 1 : 0;
   });
   SpreadOverZones(facts.zones, &keepers);
   keepers.resize(std::min<size_t>(keepers.size(), facts.copies));
@@ -48,7 +48,7 @@ CopyPlan PlanCopies(const CopyFacts& facts) {
   plan.is_sender = SenderOf(facts) == facts.self;
   // For the sake of its zone, a keeper may come after this node. Then both keep their copies.
   const std::span from_self(std::ranges::find(facts.order, facts.self), facts.order.end());
-  plan.surplus = plan.settled && !facts.stays && !from_self.empty() &&
+  plan.surplus = plan.settled && !facts.is_place_unknown && !from_self.empty() &&
                  std::ranges::find_first_of(from_self, keepers) == from_self.end();
   plan.lacks_copy = plan.holder_count < keepers.size() || facts.order.size() < facts.copies;
   return plan;

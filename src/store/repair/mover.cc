@@ -26,7 +26,7 @@ MoverNumbers Mover::numbers() const {
   return numbers_;
 }
 
-void Mover::Turn() {
+void Mover::DoDueWork() {
   if (SteadyClock().Now() >= fetch_at_) FetchTombstones();
   PassIfDue();
 }
@@ -58,7 +58,6 @@ void Mover::Adopt(StoreMap map) {
   server_.WithBlocks([this](NodeBlocks& blocks) { blocks.set_epoch(map_.epoch); });
 }
 
-// False if a node has restarted or answers again.
 bool Mover::FetchTombstones() {
   bool same = true;
   CatchUp::Round round;
@@ -67,15 +66,15 @@ bool Mover::FetchTombstones() {
     const std::string start = peer.start;
     const bool had_failed = !peer.problem.empty();
     // This order matters: a peer that says it is current has the tombstones by then.
-    uint64_t current_epoch = 0;
-    bool has_all = FetchStandingOf(peer, &current_epoch);
+    uint64_t last_current_epoch = 0;
+    bool has_all = FetchEpochsOf(peer, &last_current_epoch);
     has_all &= FetchTombstonesOf(peer);
     round.has_all_peers &= has_all;
-    if (has_all) round.current_epoch = std::max(round.current_epoch, current_epoch);
+    if (has_all) round.last_current_epoch = std::max(round.last_current_epoch, last_current_epoch);
     same &= peer.start == start && !(had_failed && peer.problem.empty());
   }
   // A node that counts as current must still have these tombstones after a restart.
-  if (!SaveTombstones()) round = {.current_epoch = 0, .has_all_peers = false, .drained = {}};
+  if (!SaveTombstones()) round = {.last_current_epoch = 0, .has_all_peers = false, .drained = {}};
   if (catch_up_.is_behind()) {
     round.drained = DrainedNodes();
     catch_up_.NoteRound(map_, round, UnixTimeUs());
@@ -104,19 +103,17 @@ void Mover::PublishStanding() {
   const NodeStanding& standing = catch_up_.standing();
   server_.WithBlocks([&](NodeBlocks& blocks) { blocks.set_standing(standing); });
   MutexLock lock(mutex_);
-  numbers_.current_epoch = standing.current_epoch;
+  numbers_.last_current_epoch = standing.current_epoch;
 }
 
-// True if the peer knows this map.
-bool Mover::FetchStandingOf(Peer& peer, uint64_t* current_epoch) const {
-  const StatusOr<RespReply> reply = peer.link->Ask({"REC.TOMBSTONES", peer.standing_cursor});
+bool Mover::FetchEpochsOf(Peer& peer, uint64_t* last_current_epoch) const {
+  const StatusOr<RespReply> reply = peer.link->Ask({"REC.TOMBSTONES", peer.epochs_cursor});
   if (!reply.ok() || reply->elements.size() < 3) return false;
-  peer.standing_cursor = reply->elements[0].text;
-  *current_epoch = ParseNumber<uint64_t>(reply->elements[2].text).value_or(0);
+  peer.epochs_cursor = reply->elements[0].text;
+  *last_current_epoch = ParseNumber<uint64_t>(reply->elements[2].text).value_or(0);
   return ParseNumber<uint64_t>(reply->elements[1].text).value_or(0) >= map_.epoch;
 }
 
-// True if this node now has all of them.
 bool Mover::FetchTombstonesOf(Peer& peer) {
   while (wait_(0)) {
     const StatusOr<RespReply> reply = peer.link->Ask({"KV.TOMBSTONES", peer.start, peer.cursor});
@@ -144,7 +141,6 @@ void Mover::Bury(std::span<const Tombstone> tombstones) {
   });
 }
 
-// Repeats what the disk has refused. True if it now has all fetched tombstones.
 bool Mover::SaveTombstones() {
   Bury(std::exchange(failed_clears_, {}));
   Status status;

@@ -5,8 +5,12 @@
 // two tasks:
 //
 // - It fetches the other nodes' *tombstones*, which record erasures, so that no erased block
-//   returns.
+//   returns. A tombstone covers one block or, as a *clear*, all earlier blocks of a cache salt or a
+//   client.
 // - It makes *passes* through the node's blocks (pass.h), whenever PassSchedule asks for one.
+//
+// A node is *current* while it has the tombstone of every erasure that a client was told has
+// succeeded. One that was absent from the cluster must first catch up (catch_up.h).
 //
 // Thread: one; any may call numbers(). Design: docs/dev/REPAIR.md.
 #ifndef KVASIR_STORE_REPAIR_MOVER_H_
@@ -32,9 +36,13 @@
 namespace kvasir {
 
 struct MoverNumbers {
-  uint64_t settled_epoch = 0;  // The map's epoch if more passes would change nothing; otherwise 0.
-  uint64_t current_epoch = 0;  // The node has every tombstone that was confirmed up to this epoch.
-  PassCounts blocks;           // From the last whole pass.
+  // The epoch of the map for which repair is finished, so that more passes would change nothing.
+  // It is 0 while repair goes on, and may be that of an earlier map until the next pass ends.
+  uint64_t settled_epoch = 0;
+  // The last epoch in which the node was current; 0 if there is none. It lags behind the map's
+  // epoch while the node catches up.
+  uint64_t last_current_epoch = 0;
+  PassCounts blocks;              // From the last whole pass.
   uint64_t unvisited_blocks = 0;  // The blocks that the running pass has not reached yet.
   uint64_t sent_bytes = 0;        // Since the start.
   std::string problem;            // Why a peer has failed in the last pass; empty if none has.
@@ -43,57 +51,69 @@ struct MoverNumbers {
 class Mover {
  public:
   struct Options {
-    std::string address;  // This node's, as in the map.
-    StoreAccess access;
-    std::function<void(const std::string& line)> log;
-    uint64_t current_epoch = 0;  // From the MoverNumbers of the previous process.
-    RespPeer::Open open_peer = RespPeer::OverTcp;
+    std::string address;                               // This node's, as in the map.
+    StoreAccess access;                                // How to log in to the other nodes.
+    std::function<void(const std::string& line)> log;  // Must be set.
+    uint64_t last_current_epoch = 0;  // From the node's previous process; 0 if it had none.
+    RespPeer::Open open_peer = RespPeer::OverTcp;  // Connects to another node.
   };
 
-  // `server` must outlive it. `wait` pauses, and returns false if the current work is to end.
+  // `server` has this node's blocks, and must outlive the mover. `wait` sleeps for `pause`, which
+  // may be 0, and returns false if the mover should break off its work, as for a new map.
   Mover(Options options, NodeStorage& server, std::function<bool(TimeUs pause)> wait)
       : options_(std::move(options)), server_(server), wait_(std::move(wait)) {}
 
-  void Adopt(StoreMap map);  // Follows this map from now on.
-  void Turn();               // Does the work that is due.
+  // Follows this map from now on, and fetches the tombstones of its nodes. Both calls wait for the
+  // network and the disk.
+  void Adopt(StoreMap map);
+  void DoDueWork();
 
+  // When to call DoDueWork next, on the steady clock.
   TimeUs due_at() const { return std::min(fetch_at_, schedule_.due_at()); }
-  uint64_t epoch() const { return map_.epoch; }
+  uint64_t epoch() const { return map_.epoch; }  // 0 before the first Adopt.
   MoverNumbers numbers() const;
 
  private:
   struct Peer {
+    static constexpr const char* kNothingFetched = "0";
+
     std::unique_ptr<RespPeer> link;
-    // The arguments of the next KV.TOMBSTONES (node_protocol.h): when the peer's process has
-    // started, and how far its tombstones were fetched.
-    std::string start = "0";
-    std::string cursor = "0";
-    std::string standing_cursor = "0";  // The argument of the next REC.TOMBSTONES.
-    std::string problem = {};
+    // These three come from the peer's last replies, and go back in the next commands
+    // (node_protocol.h). For KV.TOMBSTONES, `start` identifies the peer's process, and `cursor`
+    // says how far that process's tombstones were fetched.
+    std::string start = kNothingFetched;
+    std::string cursor = kNothingFetched;
+    // For REC.TOMBSTONES. Despite that name, the mover reads only the peer's epochs from its reply.
+    std::string epochs_cursor = kNothingFetched;
+    std::string problem = {};  // Why the last fetch has failed; empty if it has not.
   };
 
+  // Asks every peer. False if a pass must not go on: `wait_` has said so, or a peer has restarted
+  // or answers again, and so may lack blocks.
   bool FetchTombstones();
-  bool FetchTombstonesOf(Peer& peer);
-  // A node's standing says up to which epoch it has all tombstones (NodeStanding).
-  bool FetchStandingOf(Peer& peer, uint64_t* current_epoch) const;
+  bool FetchTombstonesOf(Peer& peer);  // True if this node now has all of them.
+  // True if the peer has answered, and follows this map or a later one.
+  bool FetchEpochsOf(Peer& peer, uint64_t* last_current_epoch) const;
   void Bury(std::span<const Tombstone> tombstones);  // Adds them, and erases the blocks they cover.
+  // Retries what the disk has refused. True if it now has all fetched tombstones.
   bool SaveTombstones();
-  std::set<std::string> DrainedNodes();
-  void PublishStanding();
-  void HandOverTombstones(Pass& pass);
-  void TellOfDrain(Pass& pass) const;
+  std::set<std::string> DrainedNodes();  // For CatchUp::Round::drained.
+  void PublishStanding();  // Tells `server_` and numbers() whether the node is current.
+  void HandOverTombstones(Pass& pass);  // Sends all of this node's tombstones to the map's nodes.
+  void TellOfDrain(Pass& pass) const;   // Tells them that they need not wait for this node's.
   void PassIfDue();
-  void Publish(const Pass& pass);
+  void Publish(const Pass& pass);  // Copies its results into numbers().
 
   const Options options_;
   NodeStorage& server_;
   const std::function<bool(TimeUs pause)> wait_;
 
   StoreMap map_;
-  std::map<std::string, Peer> peers_;     // By address.
-  std::vector<Tombstone> failed_clears_;  // Their blocks could not be deleted from the disk yet.
+  std::map<std::string, Peer> peers_;  // By address.
+  // Fetched clears that the disk has refused. SaveTombstones tries them again.
+  std::vector<Tombstone> failed_clears_;
   PassSchedule schedule_;
-  CatchUp catch_up_{options_.address, options_.current_epoch, UnixTimeUs()};
+  CatchUp catch_up_{options_.address, options_.last_current_epoch, UnixTimeUs()};
   TimeUs fetch_at_ = 0;                           // When tombstones are fetched next.
   GrowingPause fetch_pause_{100'000, 2'000'000};  // Between fetches, until the node has caught up.
 

@@ -42,7 +42,7 @@ void MoverThread::Run() {
   while (true) {
     const TimeUs pause = mover_.due_at() - SteadyClock().Now();
     if (Wait(std::max(pause, kLeastMoverPauseUs))) {
-      mover_.Turn();
+      mover_.DoDueWork();
       continue;
     }
     StoreMap map;
@@ -55,7 +55,6 @@ void MoverThread::Run() {
   }
 }
 
-// False as soon as there is a new map, or the mover stops.
 bool MoverThread::Wait(TimeUs pause) {
   const auto end = std::chrono::steady_clock::now() + std::chrono::microseconds(pause);
   MutexLock lock(mutex_);

@@ -12,17 +12,18 @@ namespace kvasir {
 
 class MoverThread {
  public:
-  // `server` must outlive it.
+  // Starts the thread. `server` has this node's blocks, and must outlive it.
   MoverThread(Mover::Options options, NodeStorage& server);
   ~MoverThread();
 
   // Hands the cluster's latest list of nodes to the mover, which breaks off its work. Never waits.
+  // A map with the same epoch (version number) as the last one is ignored.
   void Follow(const StoreMap& map);
   MoverNumbers numbers() const { return mover_.numbers(); }
 
  private:
   void Run();
-  bool Wait(TimeUs pause);
+  bool Wait(TimeUs pause);  // False as soon as there is a new map, or the thread is to stop.
 
   Mover mover_;
   Mutex mutex_;

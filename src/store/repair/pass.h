@@ -25,10 +25,10 @@ namespace kvasir {
 
 // Counts of this node's blocks.
 struct PassCounts {
-  uint64_t unsettled = 0;  // A node that should keep the block does not have it safely yet.
+  uint64_t unsettled = 0;  // A node that should keep the block lacks it or is still writing it.
   // The block has too few copies. Only its sender counts it, so that the nodes' numbers add up.
   uint64_t lacking = 0;
-  uint64_t stranded = 0;  // No node of the map has the block.
+  uint64_t stranded = 0;  // Only draining nodes are known to have the block.
   uint64_t surplus = 0;   // Enough other nodes have the block, so this one may delete it.
 
   void Add(const CopyPlan& plan) {
@@ -43,7 +43,7 @@ struct Pass {
   enum class Mode : uint8_t {
     kCount,   // Only counts.
     kSend,    // Sends the blocks whose sender this node is.
-    kInsist,  // Also sends the blocks that another node should have sent.
+    kInsist,  // Also sends those of other senders, after passes that made no progress.
     kTrim,    // As kSend, and deletes surplus copies.
   };
   struct Node {
@@ -53,7 +53,8 @@ struct Pass {
 
   NodeStorage& server;  // This node's blocks.
   const StoreMap& map;
-  // Waits so long, and returns false if the pass is to end.
+  // The pass calls it between batches of blocks. It sleeps for `pause`, which may be 0, and returns
+  // false if the pass must break off. It must be set.
   std::function<bool(TimeUs pause)> proceed = {};
   Mode mode = Mode::kCount;
   std::vector<Node> nodes = {};  // The map's nodes, and then the draining ones.
@@ -62,23 +63,25 @@ struct Pass {
 
   // The results so far.
   PassCounts blocks = {};
-  uint64_t unvisited_blocks = 0;
+  uint64_t unvisited_blocks = 0;  // The blocks that the pass has not reached yet.
   uint64_t sent_bytes = 0;
-  std::string problem = {};
+  std::string problem = {};  // The last node that has failed, and why; empty if none has.
 
+  // Whether this node is draining. Such nodes follow those of the map in `nodes`.
   bool drains() const { return self >= map.nodes.size(); }
+  // Whether this node sends the block to the plan's targets in this pass.
   bool Sends(const CopyPlan& plan) const {
     return mode == Mode::kInsist || (mode != Mode::kCount && plan.is_sender);
   }
   // The facts for a block before the other nodes were asked, so their states are kUnknown. `place`
-  // is the hash by which the block is assigned to nodes, and `stays` goes into CopyFacts::stays.
-  CopyFacts FactsOf(const BlockHash& place, bool stays) const {
+  // is the hash by which the block is assigned to nodes, or a guess if `is_place_unknown`.
+  CopyFacts FactsOf(const BlockHash& place, bool is_place_unknown) const {
     constexpr uint32_t kAllNodes = UINT32_MAX;
     CopyFacts facts = {std::vector(nodes.size(), CopyState::kUnknown),
                        placement.Owners(place, kAllNodes),
                        self,
                        map.copies,
-                       stays,
+                       is_place_unknown,
                        placement.zones()};
     facts.states[self] = CopyState::kHeld;
     return facts;
@@ -90,7 +93,8 @@ struct Pass {
   }
 };
 
-// Makes the pass, and begins with the most recently used blocks.
+// Makes the pass, beginning with the most recently used blocks, and fills in its results. They are
+// incomplete if `proceed` has returned false.
 void PassOverBlocks(Pass& pass);
 
 }  // namespace kvasir

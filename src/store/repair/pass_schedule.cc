@@ -28,7 +28,7 @@ void PassSchedule::NoteMap(const StoreMap& map, TimeUs now) {
 void PassSchedule::NoteChange(TimeUs now) {
   overdue_at_ = std::min(overdue_at_, now + kMaxDelayUs);
   grace_until_ = std::min(grace_until_, overdue_at_);
-  due_at_ = IsOverdue(now) ? std::min(due_at_, now + kSettleUs) : now + kSettleUs;
+  due_at_ = IsOverdue(now) ? std::min(due_at_, now + kAfterChangeUs) : now + kAfterChangeUs;
   mode_ = Pass::Mode::kSend;
   least_unsettled_ = UINT64_MAX;
   settled_ = false;

@@ -13,9 +13,9 @@ namespace {
 constexpr std::string_view kCopyLetters = "HW.cf?";  // As CopyState.
 
 // The nodes in the order of ownership; those after '|' drain.
-CopyPlan PlanOfLetters(std::string_view nodes, uint32_t self, uint32_t copies, bool stays,
-                       const std::vector<uint32_t>& zones = {}) {
-  CopyFacts facts = {{}, {}, self, copies, stays, zones};
+CopyPlan PlanOfLetters(std::string_view nodes, uint32_t self, uint32_t copies,
+                       bool is_place_unknown, const std::vector<uint32_t>& zones = {}) {
+  CopyFacts facts = {{}, {}, self, copies, is_place_unknown, zones};
   for (uint32_t i = 0; i < nodes.size(); ++i) {
     if (i < nodes.find('|')) facts.order.push_back(i);
     if (nodes[i] != '|')
@@ -28,7 +28,7 @@ TEST(CopyPlan, FollowsTheTable) {
   const struct {
     const char* nodes;
     uint32_t self, copies;
-    bool stays;
+    bool is_place_unknown;
     const char* wanted;
   } cases[] = {
       {"HH.", 0, 2, false, "done"},
@@ -55,7 +55,7 @@ TEST(CopyPlan, FollowsTheTable) {
       {"ff|H", 2, 1, false, "done"},
   };
   for (const auto& each : cases) {
-    const CopyPlan plan = PlanOfLetters(each.nodes, each.self, each.copies, each.stays);
+    const CopyPlan plan = PlanOfLetters(each.nodes, each.self, each.copies, each.is_place_unknown);
     std::string got;
     for (const uint32_t node : plan.targets)
       got += plan.is_sender ? fmt::format("send {}, ", node) : "";
@@ -67,7 +67,7 @@ TEST(CopyPlan, FollowsTheTable) {
 
 TEST(CopyPlan, EachZoneGetsACopyAndKeepsIt) {
   const std::vector<uint32_t> zones = {0, 1, 0, 1};
-  EXPECT_EQ(PlanOfLetters("H.H.", 2, 2, /*stays=*/true, zones).targets, std::vector{1U});
+  EXPECT_EQ(PlanOfLetters("H.H.", 2, 2, /*is_place_unknown=*/true, zones).targets, std::vector{1U});
   EXPECT_EQ(PlanOfLetters("HcHc", 2, 2, false, zones).targets, std::vector{1U});
   EXPECT_EQ(PlanOfLetters("Hf..", 0, 2, false, zones).targets, std::vector{3U});
   EXPECT_EQ(PlanOfLetters("Hf.f", 0, 2, false, zones).targets, std::vector{2U});
@@ -113,7 +113,7 @@ TEST(PassSchedule, ACrashLoopPostponesRepairOnlySoLong) {
     PassSchedule schedule;
     TimeUs now = 0;
     for (; schedule.Due(false, now) != Pass::Mode::kSend; now += period) {
-      ASSERT_LT(now, PassSchedule::kMaxDelayUs + PassSchedule::kSettleUs);
+      ASSERT_LT(now, PassSchedule::kMaxDelayUs + PassSchedule::kAfterChangeUs);
       schedule.NoteMap(MapOfLetters(now / period % 2 == 0 ? "abc" : "ab"), now);
     }
     EXPECT_TRUE(schedule.IsOverdue(now));
