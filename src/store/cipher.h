@@ -24,7 +24,8 @@ struct GcmMessage {
 
 // Encrypts the message's text, and writes a random nonce and the authentication tag.
 void Encrypt(const CipherKey& key, const GcmMessage& message);
-// Decrypts the message's text. False if the tag is wrong: the key differs, or a part was changed.
+// Decrypts the message's text. Returns false if the tag is wrong, because the key differs or a part
+// was changed. The text is overwritten even then, and must not be used.
 [[nodiscard]] bool Decrypt(const CipherKey& key, const GcmMessage& message);
 
 }  // namespace kvasir

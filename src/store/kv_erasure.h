@@ -69,15 +69,18 @@ class KvErasure {
     UnconfirmedDrop drop;
   };
 
-  // Drops `roots`. The stores must outlive this object. Without `old_roots`, no store is searched.
+  // Orders every store to drop `roots`; then call Poll until it returns true. `roots` and
+  // `old_roots` are from KvClearOrder. Without `old_roots`, no store is searched. The stores must
+  // outlive this object.
   KvErasure(std::span<BlockStore* const> stores, const std::vector<BlockHash>& roots,
             std::optional<std::vector<BlockHash>> old_roots, TimeUs patience_us);
 
-  // Takes the next steps. True if all stores have answered, or `patience_us` have passed. That
-  // timeout counts from the first call, because no search begins before it.
+  // Takes the next steps. Returns true if all stores have answered, or `patience_us` have passed
+  // since the first call. That does not mean success: NotReached tells the result. A store that is
+  // not done after half that time gets the old roots without waiting for its search.
   bool Poll(TimeUs now);
-  // The places that may still have some of the KV, each with a reason. `will_retry` is set only if
-  // the retries would also go on after a restart.
+  // Returns the places that may still have some of the KV, each with a reason; empty if the clear
+  // is complete. `will_retry` is set only if the retries would also go on after a restart.
   std::vector<Place> NotReached() const;
 
  private:

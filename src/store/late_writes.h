@@ -44,6 +44,7 @@ class LateWrites {
   };
   // The writes that may still arrive after a sweep has begun.
   struct Expected {
+    // Their Write::key, or kAnyStoreKey. If it is empty, this sweep is the last one.
     std::set<std::string> keys = {};
     // Until when a lost write may arrive. 0: none was lost, and all are in flight in this process.
     TimeUs lost_until = 0;
@@ -58,7 +59,8 @@ class LateWrites {
 
   // Call Begin before a write is sent, and End when it has succeeded or was given up.
   void Begin(const Write& write);
-  // One attempt of the write was sent, and will get no answer. Call it between Begin and End.
+  // One attempt of the write was sent, and will get no answer. Call it between Begin and End. Other
+  // processes learn of it at the next UpdateMarks.
   void NoteLost(const Write& write, TimeUs now);
   void End(const Write& write);
   // The process ends, so the writes in flight are lost. Fails if a mark cannot be written.
@@ -67,8 +69,8 @@ class LateWrites {
   // Returns the writes that may follow a sweep that begins now. The writes in flight go into the
   // mark until they have ended, because this process may be killed before that.
   Expected BeginSweep(const BlockHash& root, TimeUs now);
-  // Writes the marks that have changed. Once a second, it also forgets the writes that can no longer
-  // arrive, and restores marks that are missing.
+  // Writes the marks that have changed. Once a second, it also forgets the writes that can no
+  // longer arrive, and restores marks that are missing. Call it regularly.
   void UpdateMarks(TimeUs now);
 
  private:

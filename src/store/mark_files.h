@@ -37,8 +37,8 @@
 namespace kvasir {
 
 // The thread that writes a clear's mark may hang with its disk. After this time without progress,
-// the reply to the clear says that it will not be retried. That reply waits longer, for
-// kMaxDropWaitUs.
+// the reply to the clear says that it will not be retried. So it must be shorter than
+// kMaxDropWaitUs (block_store.h), for which that reply waits.
 inline constexpr TimeUs kMarkPatienceUs = 1'500'000;
 
 // Each mark is written to both folders, and holds while either has it. An empty path is left out.
@@ -78,14 +78,17 @@ class MarkFiles {
   // too recently. Listings are a second apart, and more for large folders. `now` is on a steady
   // clock.
   std::optional<std::set<BlockHash>> PollRoots(TimeUs now);
-  // A shell pattern for the marks of each other endpoint with this address.
+  // Returns shell patterns for the marks that have this address but another endpoint, so that a
+  // message can name those files.
   std::set<std::string> PatternsOfOtherEndpoints() const;
 
   // Whether the disk of a folder is unmounted. A mark that seems missing may then come back.
   bool IsUnmounted() const;
+  // Has, Get, Put and Remove are about the root's mark for this object's store.
   bool Has(const BlockHash& root) const;
   std::optional<Mark> Get(const BlockHash& root) const;
-  // Writes the root's mark. Fails if no folder takes it. Leaves the details out on a full disk.
+  // Writes or replaces the root's mark. `time` is Unix time. Fails if there are folders and none
+  // takes it. On a full disk, it leaves the details out and succeeds.
   Status Put(const BlockHash& root, TimeUs time, const Details& details = {}) const;
   // Removes the root's mark, unless another process has given it a time after `time`. A mark that
   // cannot be removed, as on a read-only disk, no longer counts for Has and Get.

@@ -30,12 +30,14 @@ class NodePaces {
   using NodeId = uint32_t;
   struct Ended {
     uint64_t ticket = 0;  // The load's id, as given to Begin.
+    // If these are fewer than in Begin, and the load was not cut, the node lacks blocks. Such a
+    // load says nothing about its pace.
     uint64_t loaded_bytes = 0;
     bool was_cut = false;  // It ended early, because its deadline passed or it was cancelled.
     // It is part of a request for a whole run of 16 blocks. Only such loads count for "busy",
     // because the time of smaller ones is mostly latency.
     bool in_whole_run = false;
-    TimeUs at = 0;
+    TimeUs at = 0;  // When it ended, on the clock of `now`.
   };
 
   // All other methods REQUIRE a node that was added.
@@ -44,9 +46,11 @@ class NodePaces {
 
   // A load of `bytes` was sent to the node. `ticket` is an id that the caller chooses.
   void Begin(NodeId id, uint64_t ticket, uint64_t bytes, TimeUs now);
-  // Returns how long the node has worked on this load.
+  // Ends a load, and returns how long the node has worked on it.
+  // REQUIRES: Begin was called for this node and ticket.
   TimeUs End(NodeId id, const Ended& ended);
-  // Marks the nodes as slow whose current load lags.
+  // Marks the nodes as slow whose current load lags. Call it regularly, because End notices a lag
+  // only when the load is over.
   void FindSlow(TimeUs now);
   // Decides anew which nodes are busy.
   void FindBusy(TimeUs now);

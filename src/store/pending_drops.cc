@@ -33,7 +33,7 @@ PendingDrops::PendingDrops(const MarkFolders& folders, std::string_view address,
                            std::string_view endpoint, bool is_read_only)
     : files_(folders, kept_files::kClearMarks, address, endpoint),
       receipts_(folders, kept_files::kSweptMarks, address, endpoint),
-      network_(NetworkOfStore(endpoint.empty() ? address : endpoint)),
+      receipt_details_(NetworkOfStore(endpoint.empty() ? address : endpoint)),
       is_read_only_(is_read_only) {
   MutexLock lock(mutex_);
   for (const MarkFiles::Mark& receipt : receipts_.List()) {
@@ -130,7 +130,8 @@ void PendingDrops::FollowReceipt(Entry& entry) {
   Order& order = entry.order;
   if (entry.was_swept || order.is_awaited) return;
   const std::optional<MarkFiles::Mark> receipt = Get(receipts_, order.root);
-  if (!receipt.has_value() || receipt->time < order.at || receipt->details != network_) return;
+  if (!receipt.has_value() || receipt->time < order.at || receipt->details != receipt_details_)
+    return;
   if (std::optional<MarkFiles::Mark> mark = Get(files_, order.root)) {
     if (mark->details.empty()) return;
     order.keys.merge(mark->details);
@@ -266,7 +267,7 @@ void PendingDrops::End(const Order& order, bool has_worked, TimeUs now) {
   const bool is_swept = has_worked && entry.order.number == order.number;
   entry.was_swept |= is_swept;
   if (is_swept && order.is_whole() && IsClaimedByOthers() &&
-      Unlocked([&] { return receipts_.Put(order.root, entry.order.at, network_); }).ok()) {
+      Unlocked([&] { return receipts_.Put(order.root, entry.order.at, receipt_details_); }).ok()) {
     left_receipts_[order.root] = entry.order.at;
   }
   if (is_swept && order.is_final()) {

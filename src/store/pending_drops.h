@@ -53,20 +53,24 @@ class PendingDrops {
   static constexpr size_t kMaxCount = 65536;
 
   struct Order {
-    BlockHash root;
-    BlockHash client;  // Any name that the orders of one API key share.
-    TimeUs at = 0;     // When the client asked for it, in Unix time.
-    // An owner stands for several roots (store/root_owners.h). Set if its sweep has found this
-    // root.
+    BlockHash root;  // From BlockCodec::StoredRoot. It may be an owner.
+    // Any hash that the orders of one API key share. It is all zeros in an adopted order.
+    BlockHash client;
+    TimeUs at = 0;  // When the client asked for it, in Unix time.
+    // An owner stands for several roots (store/root_owners.h). If the sweep of an owner has found
+    // this root and added this order, this is that owner.
     std::optional<BlockHash> owner = {};
-    uint64_t number = 0;  // A serial number, which tells it from a later order for the same root.
+    // A serial number, which tells it from a later order for the same root. Add sets it.
+    uint64_t number = 0;
     // The store's keys that its sweep deletes.
     std::set<std::string> keys = {kAnyStoreKey};
-    // The caller of Start sets these two: the writes that may arrive after the sweep has begun, and
-    // the latest time for the next sweep, on the clock of Start.
+    // The caller of Start sets these two before End: the writes that may arrive after the sweep has
+    // begun, and the latest time for the next sweep, on the clock of Start. As Start returns it,
+    // `late.lost_until` is that of the last sweep that has worked.
     LateWrites::Expected late = {};
     TimeUs next_sweep_by = kNever;
-    bool is_awaited = false;  // Its sweep begins while the reply to the clear still waits.
+    // Start sets it if the sweep begins while the reply to the clear still waits.
+    bool is_awaited = false;
 
     // Whether its sweep deletes the whole root.
     bool is_whole() const { return keys.contains(kAnyStoreKey); }
@@ -79,17 +83,20 @@ class PendingDrops {
   PendingDrops(const MarkFolders& folders, std::string_view address, std::string_view endpoint = "",
                bool is_read_only = false);
 
+  // Keeps an order, and writes its mark. If the root has an order already, the two become one.
   // kResourceExhausted: there are kMaxCount orders, and this one is not kept. Other errors: it is
   // kept, but has no mark until Tend can write one.
   Status Add(const Order& order);
-  // The orders whose sweeps are to begin now. Each must be passed to End. `now` is on any steady clock.
+  // Returns the orders whose sweeps are to begin now. Each must be passed to End. `now` is on a
+  // steady clock, the same as in End, Tend and NextDue.
   std::vector<Order> Start(TimeUs now);
   // Removes the order if its sweep has worked and was final, unless its root was added again since.
   // Otherwise the sweep is repeated after a pause.
   void End(const Order& order, bool has_worked, TimeUs now);
   // A write under the root has ended. If the root has an order, its next sweep deletes that key.
   void NoteWrite(const BlockHash& root, const std::string& key);
-  // When Start has something to return, unless an order is added or ends.
+  // The time at which Start has something to return, which may be in the past. It is kNever if that
+  // takes a call of Add, End or Tend first.
   TimeUs NextDue() const;
   // Lets `count` times as many sweeps run at once, for a store that does them together.
   void SetSweepsInBatch(size_t count);
@@ -158,7 +165,7 @@ class PendingDrops {
   const MarkFiles receipts_;  // Each has the time of the clear that it answers.
   // For a store at a loopback address, names this machine and container, since the address means
   // another store elsewhere. Otherwise empty. A receipt counts only if it has these details.
-  const MarkFiles::Details network_;
+  const MarkFiles::Details receipt_details_;
   const bool is_read_only_;
   std::map<BlockHash, TimeUs> clears_of_other_stores_;
 

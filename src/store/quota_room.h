@@ -15,6 +15,8 @@ namespace kvasir {
 
 class QuotaRoom {
  public:
+  // Both functions run on the thread that calls Write, under a lock of the whole process. So they
+  // must not call Write themselves.
   struct Cache {
     std::string directory;
     std::function<bool()> shrink;        // Evicts some blocks. False if it will evict no more.

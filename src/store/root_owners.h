@@ -71,16 +71,18 @@ class RootOwners {
     std::string_view model;
   };
 
-  // Adds an owner to a root. `tenant` is the number of the owner's API key.
-  // Returns a root that the table has forgotten to make room: the oldest root of the tenant that
-  // has the most, or `root` itself if there are too many further owners. The caller must remove
-  // that root's blocks from memory, where they have no notes by which a clear could find them.
+  // Adds an owner to a root, and makes that root the newest of its tenant. `tenant` is the number
+  // of the owner's API key. Returns nullopt unless the table has forgotten a root to make room: the
+  // oldest root of the tenant that has the most, or `root` itself if there are too many further
+  // owners. The caller must remove the returned root's blocks from memory, where they have no notes
+  // by which a clear could find them.
   [[nodiscard]] std::optional<BlockHash> Add(const BlockHash& root, const BlockHash& owner,
                                              uint32_t tenant) KV_EXCLUDES(mutex_);
   // Adds the owners of all three kinds to the root of `origin.salt`. The result is as for Add.
   [[nodiscard]] std::optional<BlockHash> AddClient(const Origin& origin,
                                                    const RootOfSalt& root_of_salt, uint32_t tenant);
-  // Makes a member's own root a further owner of its group's root. The result is as for Add.
+  // Makes `member`, a key's own root, a further owner of `key_group`, its group's root. It does
+  // nothing unless the group's root was added before. The result is as for Add.
   [[nodiscard]] std::optional<BlockHash> AddMember(const BlockHash& key_group,
                                                    const BlockHash& member) KV_EXCLUDES(mutex_);
   // Removes the further owners of a root that was cleared, so that their later clears leave it
@@ -88,14 +90,15 @@ class RootOwners {
   void ForgetMembers(const BlockHash& root) KV_EXCLUDES(mutex_);
 
   // The owners to note with a block, the oldest first. Under a group's root, `member` is the own
-  // root of the key that has used the block, and its owners come first.
+  // root of the key that has used the block, and its owners come first. A root that the table lacks
+  // or has forgotten has no owners.
   std::vector<BlockHash> OwnersOf(const BlockHash& root,
                                   const std::optional<BlockHash>& member = {}) const
       KV_EXCLUDES(mutex_);
   // The root's owners, including its further ones.
   std::vector<BlockHash> AllOwnersOf(const BlockHash& root) const KV_EXCLUDES(mutex_);
-  // Returns the same hash for all roots and owners of one API key. If `name` is unknown, returns
-  // it.
+  // Returns the same hash for all roots and owners of one API key. `name` is a root or an owner,
+  // and is itself returned if the table lacks it.
   BlockHash ClientOf(const BlockHash& name) const KV_EXCLUDES(mutex_);
   // The roots that have this owner or further owner.
   std::vector<BlockHash> RootsOf(const BlockHash& owner) const KV_EXCLUDES(mutex_);

@@ -42,7 +42,8 @@ class SpreadLoads {
  public:
   using NodeId = NodePaces::NodeId;
   using Log = std::function<void(const std::string& line)>;
-  // What a node has of a run. For each block, bit g is set if it has the KV of the layer group g.
+  // Which blocks of a run a node has, by their index in the run. Bit g of an element is set if it
+  // has that block's KV for the layer group g, as in StoreReplies::Found::groups.
   using Held = std::array<uint8_t, kRunBlocks>;
   // A node's metrics, as StoreMember describes them. Any thread may read them.
   struct Numbers {
@@ -63,19 +64,23 @@ class SpreadLoads {
   // there.
   void AddNode(NodeId id, std::string address, BlockStore& store, Numbers& numbers);
   void RemoveNode(NodeId id);
-  // The node has answered a lookup (StoreFind), or has been silent for too long.
+  // Call NoteAnswer when the node has answered a lookup (StoreFind), and NoteSilence when it has
+  // been silent for too long. After a silence or an answer that has `failed`, other holders are
+  // preferred until the node answers again.
   void NoteAnswer(NodeId id, bool failed);
   void NoteSilence(NodeId id) { nodes_.at(id).works = false; }
-  // Passes a node's late answer to a lookup on to the loads that have its ticket, which is its id.
-  // `run` is the index of the run in the prompt.
+  // Fills in Source::held when a node answers a lookup after the loads have begun. It applies to
+  // the loads of that run whose StoreLoad::ticket is `ticket`. `run` is the index of the run in the
+  // prompt.
   void NoteHeld(uint64_t ticket, uint32_t run, NodeId id, const Held& held);
 
   // Begins a load, whose result Advance returns. Among equally good sources, the first is
   // preferred.
   void Start(StoreLoad load, std::vector<Source> sources, TimeUs now);
-  // Takes a reply of a node. Call Advance after the last one.
+  // Takes a load that the node's store has returned from Poll. Call Advance after the last one.
   void Take(NodeId id, StoreLoad reply, TimeUs now);
-  // Hedges, sends the slices that can start, and appends the loads that have ended.
+  // Hedges, sends the slices that can start, and appends the loads that have ended, with `loaded`
+  // set. Call it regularly even without replies, because it also notices slow nodes and deadlines.
   void Advance(TimeUs now, std::vector<StoreLoad>* ended);
 
   // NodePaces defines "busy" and "slow".

@@ -50,6 +50,8 @@ class StoreMailbox {
     return decltype(queue_.Next())();
   }
 
+  // Lets Take return nullopt as soon as the queue's MustFinish is false. Other jobs may stay
+  // undone.
   void Close() {
     MutexLock lock(queue_mutex_);
     closed_ = true;

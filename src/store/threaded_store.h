@@ -62,10 +62,14 @@ class ThreadedStore : public BlockStore {
   std::string problem() const final;
   // As DropRoot, for a clear of an earlier Unix time.
   void DropRootAsOf(const BlockHash& root, TimeUs at);
+  // Whether the root, or one of its owners, has an unconfirmed drop. A DropRoot shows here only
+  // from the next turn on.
   bool IsBeingDropped(const BlockHash& root) const;
 
   // For the store's thread. The subclass calls BeginWrite and EndWrite around each write of blocks,
   // and NoteLostWrite in between if an attempt gets no answer. `key` is what the write creates.
+  // `root` is as in StoreOffer, and not in its stored form. The other two take the result of
+  // BeginWrite.
   LateWrites::Write BeginWrite(const BlockHash& root, std::string key);
   void NoteLostWrite(const LateWrites::Write& write);
   void EndWrite(const LateWrites::Write& write);
@@ -74,11 +78,12 @@ class ThreadedStore : public BlockStore {
   using Drop = PendingDrops::Order;
 
   const PendingDrops& drops() const { return drops_; }
+  // Lets `count` times as many drops run at once, for a store that carries them out together.
   void SetSweepsInBatch(size_t count) { drops_.SetSweepsInBatch(count); }
   // How the connection is after a turn.
   struct Condition {
-    std::string problem;
-    bool usable = false;
+    std::string problem;   // For problem() and the log; empty if there is none.
+    bool usable = false;   // It takes requests, perhaps in spite of a problem.
     bool tried = false;    // The first attempt to connect has ended, for every server.
     bool refused = false;  // The login or the URL is wrong.
     bool idle = false;     // Nothing that was offered waits to be sent or confirmed.
@@ -92,16 +97,18 @@ class ThreadedStore : public BlockStore {
   void Start();
   // Takes up to a second, in which offered blocks are still sent.
   void Stop();
-  // Waits for the first attempt to connect, as far as the options ask for that. An error says why
-  // the store cannot be used. Otherwise problems are logged from here on.
+  // Call it after Start. Waits for the first attempt to connect, for a time that depends on the
+  // options `may_be_down` and `discovered`. An error says why the store cannot be used. Otherwise
+  // problems are logged from here on.
   Status WaitUntilTried();
   void Log(const std::string& line) const { options_.log(line); }
   // Starts a turn soon. Thread: any.
   void Wake() const;
   bool is_stopping() const { return mailbox_.closed(); }
 
-  // These five hand a caller's request to the subclass, which adds its reply to `new_replies_`.
-  // TakeRecall cancels the load with that ticket.
+  // These five hand a caller's request to the subclass. It must add a reply to `new_replies_`, now
+  // or later, for each load and for each lookup whose ticket is not 0. TakeRecall ends the load
+  // with that ticket early. `now` is on the steady clock, as in Turn and AddEvents.
   virtual void Take(const StoreFind& find, TimeUs now) = 0;
   virtual void Take(StoreLoad load, TimeUs now) = 0;
   virtual void TakeRecall(uint64_t ticket) {}
@@ -124,11 +131,13 @@ class ThreadedStore : public BlockStore {
   // The last call on the store's thread.
   virtual void Leave() {}
 
-  // `refusal` is the error with which a server has answered the drop; empty if there was none.
+  // `confirmed` says that the blocks are deleted; otherwise BeginDrop is called again after a
+  // pause. `refusal` is the error with which a server has answered the drop, which then shows in
+  // problem(). It is empty if there was none.
   void EndDrop(const Drop& drop, bool confirmed, std::string refusal = "");
   void EndSearch(OwnerlessSearch& search, OwnerlessSearch::Result result);
-  // The drop of an owner has found one of its roots, which this gives a drop of its own. Only that
-  // second drop may delete the root's notes.
+  // Call it for each root that the `drop` of an owner finds. It gives that root a drop of its own.
+  // Only that second drop may delete the root's notes.
   void DropOwned(const Drop& drop, const BlockHash& stored_root);
   const RootOwners& owners() const { return *options_.owners; }
 

@@ -44,7 +44,8 @@ std::string LastItemReference(std::string_view body);
 // Returns the JSON text of the value of the first member `name`, or an empty text if there is none.
 // `object` may be truncated.
 std::string_view MemberText(std::string_view object, std::string_view name);
-// Decodes the JSON text of a string. Returns nullopt for a value of another type.
+// Decodes the JSON text of a string. Returns nullopt for a value of another type. A string with an
+// invalid escape is returned as it is, with its quotes.
 std::optional<std::string> Unquoted(std::string_view value);
 // Returns the decoded string in the member `name`. It is empty if that is missing or not a string.
 std::string UnquotedMember(std::string_view object, std::string_view name);

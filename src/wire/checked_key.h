@@ -34,6 +34,7 @@ struct CheckedKey {
 };
 
 // Returns the value of kKeyField: the fields in the order above, separated by spaces.
+// REQUIRES: `digest` and `name` are not empty, and no field has a space.
 std::string FormatCheckedKey(const CheckedKey& key);
 // Reads that header. Returns nullopt if it is missing or malformed. REQUIRES: IsFromParent.
 std::optional<CheckedKey> CheckedKeyOf(const HttpRequest& request);

@@ -46,6 +46,8 @@ struct ChildEnding {
 class ChildProcess {
  public:
   // `name` only labels the process, as in `ps`. `instructions` is the content of its configuration.
+  // `pins_file` must be an open descriptor; the child gets a copy as kPinsFile, and the caller
+  // keeps its own.
   static StatusOr<std::unique_ptr<ChildProcess>> Start(std::string name,
                                                        const std::string& instructions,
                                                        int pins_file);
@@ -54,12 +56,14 @@ class ChildProcess {
   ChildProcess(const ChildProcess&) = delete;
   ChildProcess& operator=(const ChildProcess&) = delete;
 
-  // Returns nullopt if no message is waiting.
+  // Returns the child's next message, cut to 4096 bytes. Returns nullopt if none is waiting, also
+  // if the child has exited.
   std::optional<std::string> NextMessage() const;
   // Answers "needs": the child may now load its model.
   void LetLoad() const;
   void Signal(int number) const;
-  // Returns how the child has exited, or nullopt while it runs.
+  // Returns how the child has exited, or nullopt while it runs. Keep the first result: later calls
+  // report success, however the child has ended.
   std::optional<ChildEnding> Ending();
 
  private:

@@ -25,6 +25,8 @@ struct KeyArrangement {
   // The key that the router sends to this engine. If it is empty, the router passes on the client's.
   std::string_view engine_key;
   bool engine_checks_keys = false;
+  // The engine keeps the KV of different keys apart by itself, as a Kvasir server that checks keys
+  // does.
   bool engine_has_cache_for_each_key = false;
 
   // Whether different keys mean different clients. Keys that are not checked anywhere mean nothing:

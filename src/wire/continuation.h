@@ -5,6 +5,9 @@
 // "bookmark": the opaque state that a server needs to resume after that data. This class keeps the
 // bookmarks, and gives out the data of complete frames only. So the client has exactly the part of the
 // answer that the bookmarks describe, and the router need not know any protocol's events.
+//
+// For each engine that gets the request, call OnSent and then OnHead. If framed() is then true,
+// pass the body through Read. Otherwise the reply is an ordinary one, which is relayed as it is.
 // Thread: the HTTP server's only worker.
 #ifndef KVASIR_WIRE_CONTINUATION_H_
 #define KVASIR_WIRE_CONTINUATION_H_
@@ -41,12 +44,15 @@ class Continuation {
   std::string Read(std::string_view piece);
   // Whether Read has met a pulse, an empty keep-alive frame, since the last call.
   bool TakePulse() { return std::exchange(reply_.has_pulse, false); }
-  // Frees the bookmarks. The answer cannot be continued any more, and Read holds nothing back.
+  // Frees the bookmarks. The answer cannot be continued any more, but Read goes on, and gives out
+  // the data of incomplete frames too.
   void Drop();
 
   // Whether the present reply comes in frames.
   bool framed() const { return reply_.head.has_value(); }
-  // The status and headers that the reply would have without frames. REQUIRES: framed().
+  // The status and headers that the reply would have without frames. If is_whole(), the status is
+  // known only once Read has returned data.
+  // REQUIRES: framed().
   const HttpResponse& head() const { return *reply_.head; }
   // Whether the client gets the answer in one piece, and not as a stream.
   bool is_whole() const { return reply_.is_whole; }
@@ -54,6 +60,7 @@ class Continuation {
   int status() const { return reply_.status; }
   // Whether the engine is shutting down, and asks that another one continue.
   bool handed_over() const { return reply_.status == kHandedOver; }
+  // Whether the answer's last frame has come, whether with success or with an error.
   bool ended() const { return reply_.status != kMoreFrames && !handed_over(); }
   bool dropped() const { return dropped_; }
   size_t bytes() const { return bookmarks_.size() + reply_.input.size(); }  // The memory in use.

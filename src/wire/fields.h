@@ -9,7 +9,8 @@ namespace kvasir {
 
 // In requests.
 
-// Asks for the reply in frames, so that another server can continue the answer (frames.h).
+// Asks for the reply in frames, so that another server can continue the answer (frames.h). The
+// value is the length of the bookmarks in front of the body, and 0 for a new answer.
 inline constexpr const char* kRouterField = "X-Kvasir-Router";
 // The id and the time that the router has chosen for a streamed reply (reply_origin.h).
 inline constexpr const char* kReplyField = "X-Kvasir-Reply";

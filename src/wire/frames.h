@@ -43,7 +43,8 @@ struct FrameHead {
   int status = kMoreFrames;
   uint64_t bookmark_bytes = 0;
   uint64_t data_bytes = 0;
-  TokenCounts usage = {};  // For the whole answer so far, not only for this frame.
+  // For the whole answer so far, not only for this frame. Counts that the line lacks are 0.
+  TokenCounts usage = {};
 };
 
 std::string FormatFrame(int status, std::string_view bookmark, std::string_view data,

@@ -59,21 +59,22 @@ struct NamedAdapter {
 struct ModelState {
   std::string name;
   std::string task;  // "embed", "rerank" or "classify" for a text encoder; otherwise empty.
-  std::string
-      kv_owner;  // For an activated adapter, the base model whose KV it uses; otherwise empty.
+  // For an activated adapter, the base model whose KV it uses; otherwise empty.
+  std::string kv_owner;
   // A digest of an adapter's weights, invocation tokens and text. Empty: not known.
   std::string adapter_tag;
   bool has_failed = false;      // It could not be loaded.
   uint64_t context_tokens = 0;  // 0: not known.
   bool sees_images = false;
+  // False while it sleeps or is loading. An entry without a status counts as loaded.
   bool is_loaded = true;
   bool sleeps = false;      // It is neither loaded nor loading.
   bool needs_swap = false;  // Loading it would unload another model.
   bool has_parent = false;  // Its server is a parent, which loads it on demand.
   bool is_untried = false;  // That parent has never loaded it, so its profile is still empty.
   ServerProfile profile;
-  std::string
-      default_sampling;  // The JSON text of the member of that name; empty if there is none.
+  // The JSON text of the entry's member "default_sampling"; empty if there is none.
+  std::string default_sampling;
 };
 
 // As in Ollama, NAME and NAME:latest are one model, unless both are served. Given one of these two
@@ -90,7 +91,9 @@ std::string TaskOfPath(std::string_view path);
 // Returns the member "architecture" of an entry, which lists the modalities as llama-server does.
 Json ArchitectureJson(bool sees_images);
 
-// Members that are missing or wrong stay empty. REQUIRES: `list` and its `entry` are objects.
+// Reads one `entry` of the `list`, which is the whole reply and may have the profile. Members that
+// are missing or wrong keep their defaults.
+// REQUIRES: `list` and `entry` are objects.
 ModelState ReadModelState(const Json& list, const Json& entry);
 
 }  // namespace kvasir

@@ -18,13 +18,13 @@ namespace kvasir {
 
 // The token counts that a reply reports.
 struct RouteUsage {
-  uint64_t prompt_tokens = 0;             // 0 if the reply does not report them.
+  uint64_t prompt_tokens = 0;             // Including the cached ones; 0: not reported.
   std::optional<uint64_t> cached_tokens;  // Not all servers report them.
   uint64_t answer_tokens = 0;
 };
 
-// Reads the last token counts in `tail`, in the form of any of these APIs. `tail` is a part of a reply,
-// and may begin at any byte.
+// Reads the last token counts in `tail`, under the names that OpenAI's and Anthropic's APIs give
+// them. `tail` is a part of a reply, and may begin at any byte.
 RouteUsage ReadRouteUsage(std::string_view tail);
 
 class ReplyReader {
@@ -41,12 +41,15 @@ class ReplyReader {
   // server has failed, or the request was at fault and would fail on any server.
   bool has_failed() const { return has_failed_; }
   bool blames_request() const { return has_error_ && !has_failed_; }
-  // Whether the last event is complete, so that another one may follow.
+  // Whether the last event is complete, so that another one may follow. False before the first
+  // event.
   bool is_between_events() const { return line_.empty() && last_line_ended_event_; }
   // The reply's id, from the first member "id" near the start. Empty if that is missing or not a string.
   std::string_view id() const;
+  // The events so far, including errors and those without a part of the answer.
   uint64_t event_count() const { return event_count_; }
-  // If the reply has not reported its answer tokens, each event with a part of the answer counts as one.
+  // The counts that the reply has reported so far. `answer_tokens` is at least the number of events
+  // with a part of the answer, since a reply may report its count late or never.
   RouteUsage usage() const;
 
  private:

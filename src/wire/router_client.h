@@ -38,6 +38,7 @@ void AddRouterKeyGroup(const std::string& key_group, HttpHeaders* headers);
 // id, all fields do.
 RouterClient RouterClientOf(const HttpRequest& request);
 // Returns the sender's name for logs and metrics: "KEY/CLIENT", or only the part that is not empty.
+// KEY is `key_name`, the name of the request's own API key, and CLIENT is RouterClient::name.
 std::string NameWithClient(const std::string& key_name, const HttpRequest& request);
 
 }  // namespace kvasir

@@ -22,7 +22,8 @@ namespace kvasir {
 // server answers 421 with its real tag.
 inline constexpr const char* kUnknownSetupTag = "unknown";
 
-// `prompts` has a text for each named prompt, from NamedPrompts::NamesForTag.
+// Returns a server's tag. `prompts` has a text for each named prompt, from
+// NamedPrompts::NamesForTag. The tag also depends on the order of both lists.
 std::string SetupTag(std::span<const std::string> model_names, bool checks_keys,
                      std::span<const std::string> prompts = {});
 

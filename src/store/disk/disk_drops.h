@@ -36,15 +36,17 @@ class DiskDrops {
   // The references must outlive it. With `survives_restart`, a root that cannot be renamed gets a mark.
   DiskDrops(DiskFiles& files, SharedIndex& index, bool survives_restart);
 
-  // Takes over the marks that the directory has at the start.
+  // Takes over the drops whose marks are in the directory, so that DeleteFolders carries them out.
+  // Call it once, before the first Order.
   void AdoptEarlierMarks();
 
   // Begins a drop, and hides the root at once. One call of CarryOut must follow. `client` is any
-  // hash that the roots of one API key share.
+  // hash that the roots of one API key share; each client gets its own turn in DeleteFolders.
   void Order(const BlockHash& root, const BlockHash& client);
   // Renames the root's folder. If `root` is an owner, which stands for several roots
-  // (root_owners.h), it renames their folders. It calls `on_step` after each one. The drop stays
-  // unconfirmed until all their files are deleted.
+  // (store/root_owners.h), it renames their folders. It calls `on_step` after each one, so that the
+  // caller can tell a long drop from a disk that hangs. A failure shows in Unconfirmed. The drop
+  // stays unconfirmed until DeleteFolders has deleted all the files.
   void CarryOut(const BlockHash& root, const std::function<void()>& on_step);
   // Takes over the renamed folders of other processes, which may have been killed. If such a
   // process still runs, both delete the files, which does no harm.
@@ -54,9 +56,11 @@ class DiskDrops {
 
   // Nothing under a hidden root may be found or loaded.
   bool IsHidden(const BlockHash& root) const;
-  // The same without the marks of other processes.
+  // As IsHidden, but it ignores the marks of other processes, and so does not wait for the disk.
   bool AwaitsRename(const BlockHash& root) const;
-  // The state of the root's drop; nullopt if it is complete, or if there is none.
+  // Returns the state of the root's drop; nullopt if it is complete, or if there is none. While an
+  // adopted folder cannot be deleted, every root counts as unconfirmed, because its blocks may be
+  // in that folder.
   std::optional<UnconfirmedDrop> Unconfirmed(const BlockHash& root) const;
   size_t count() const;  // The drops that are not complete.
   // Why a drop has failed; empty if none has.

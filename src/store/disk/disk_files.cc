@@ -247,12 +247,12 @@ int DiskFiles::Write(const Entry& block, std::span<const std::byte> pages,
   return error;
 }
 
-std::string DiskFiles::NotesOf(const BlockHash& stored_owner) const {
+std::string DiskFiles::NotesFolderOf(const BlockHash& stored_owner) const {
   return fmt::format("{}/{}{}", directory_, kept_files::kOwnerFolderStart, ToHex(stored_owner));
 }
 
 std::string DiskFiles::NotePath(const BlockHash& stored_root, const BlockHash& stored_owner) const {
-  return fmt::format("{}/{}{}", NotesOf(stored_owner), kept_files::kOwnerNoteStart,
+  return fmt::format("{}/{}{}", NotesFolderOf(stored_owner), kept_files::kOwnerNoteStart,
                      ToHex(stored_root));
 }
 
@@ -269,7 +269,7 @@ int DiskFiles::NoteOwner(const BlockHash& stored_root, const BlockHash& stored_o
   if (::access(path.c_str(), F_OK) == 0 || !HasFolder(stored_root)) return 0;
   int error = ENOENT;
   for (int attempt = 0; error == ENOENT && attempt < kMaxFolderAttempts; ++attempt) {
-    if (const int refusal = EnsureFolder(NotesOf(stored_owner))) return refusal;
+    if (const int refusal = EnsureFolder(NotesFolderOf(stored_owner))) return refusal;
     const Descriptor file(::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600));
     error = file.get() < 0 ? errno : 0;
   }
@@ -277,11 +277,11 @@ int DiskFiles::NoteOwner(const BlockHash& stored_root, const BlockHash& stored_o
 }
 
 std::vector<BlockHash> DiskFiles::RootsOf(const BlockHash& stored_owner) const {
-  return HashesIn(NotesOf(stored_owner), kept_files::kOwnerNoteStart);
+  return HashesIn(NotesFolderOf(stored_owner), kept_files::kOwnerNoteStart);
 }
 
 int DiskFiles::ListRootsOf(const BlockHash& stored_owner, std::vector<BlockHash>* roots) const {
-  const int error = ListHashes(NotesOf(stored_owner), kept_files::kOwnerNoteStart, roots);
+  const int error = ListHashes(NotesFolderOf(stored_owner), kept_files::kOwnerNoteStart, roots);
   if (disk_.IsUnmounted()) return ENODEV;
   return error == ENOENT ? 0 : error;
 }
@@ -341,7 +341,7 @@ size_t DiskFiles::Tidy(const std::function<bool(const BlockHash&)>& has_blocks) 
       ::unlink(NotePath(root, owner).c_str());
       NoteOwner(root, owner);  // A writer may have made the folder meanwhile, and seen the note.
     }
-    ::rmdir(NotesOf(owner).c_str());
+    ::rmdir(NotesFolderOf(owner).c_str());
   }
   return kept.size();
 }

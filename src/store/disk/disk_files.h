@@ -14,8 +14,8 @@
 //
 // Hashes are in hexadecimal, and in their *stored* form, which BlockCodec derives with the store
 // key. A file gets its final name when it is complete, so complete files survive a crash of the
-// process. Its modification time is the block's *stamp*: the time of its last use, which orders
-// evictions.
+// process. Its modification time is the block's *stamp*: the Unix time of its last use, which
+// orders evictions.
 // Thread: any. Only disk, directory, FolderOf and NewDroppedFolder never wait for the file system.
 #ifndef KVASIR_STORE_DISK_DISK_FILES_H_
 #define KVASIR_STORE_DISK_DISK_FILES_H_
@@ -50,28 +50,41 @@ class DiskFiles {
   // Returns an unused path to which the folder of a cleared root can be renamed.
   std::string NewDroppedFolder();
 
+  // An Entry's `root` and `name` say which file is meant. Only SetStamp and Write read its `stamp`.
   bool Exists(const Entry& block) const;
   // Unlike !Exists, this is false if the folder is unreadable or its disk is unmounted.
   bool IsGone(const Entry& block) const;
+  // Reports no failure; IsGone tells whether it has worked.
   void Remove(const Entry& block) const;
+  // Sets the file's modification time to `block.stamp`. A failure is ignored.
   void SetStamp(const Entry& block) const;
-  // Reads the start of a block through the page cache. False if it has fewer bytes.
+  // Fills `start` with the first bytes of a block's file, through the page cache. Returns false if
+  // the file is shorter, missing or unreadable.
   bool ReadStart(const Entry& block, std::span<std::byte> start) const;
-  // Whether `test` is true for the name of a block of that root.
+  // Calls `test` with the names of the root's blocks until it returns true, and returns whether it
+  // has. An unreadable folder counts as empty.
   bool AnyBlock(const BlockHash& stored_root,
                 const std::function<bool(const BlockHash&)>& test) const;
-  // Reads until `pages` is full or the file ends. Returns the number of bytes; nullopt: an error.
+  // Reads until `pages` is full or the file ends. Returns the number of bytes, or nullopt if the
+  // file is missing or unreadable. Read and Write use O_DIRECT, so `pages` should be whole, aligned
+  // pages. Otherwise this object uses the page cache from then on.
   std::optional<size_t> Read(const Entry& block, std::span<std::byte> pages);
-  // Writes a block, and returns 0 or the errno. If `evicted` is given, it reuses that block's file,
-  // which is twice as fast as deleting one file and creating another.
+  // Writes a block, and returns 0 or the errno. It creates the root's folder if that is missing. If
+  // `evicted` is given, it reuses that block's file, which is twice as fast as deleting one file
+  // and creating another. The evicted block is gone even if the write fails.
   int Write(const Entry& block, std::span<const std::byte> pages,
             const std::optional<Entry>& evicted);
 
+  // A writer calls MakeFolder, then NoteOwner for each owner, and then Write, so that a clear finds
+  // the block as soon as it exists.
   void MakeFolder(const BlockHash& stored_root) const;
-  // Notes an owner of a root, if the root has a folder. Returns 0 or the errno.
+  // Writes the note that the root has this owner, and returns 0 or the errno. If the root has no
+  // folder, it writes nothing and returns 0.
   int NoteOwner(const BlockHash& stored_root, const BlockHash& stored_owner) const;
+  // Returns the roots that are noted for the owner. It ignores errors, so roots may be missing.
   std::vector<BlockHash> RootsOf(const BlockHash& stored_owner) const;
-  // The same, but returns the errno if roots may be missing: ENODEV if the disk is unmounted.
+  // Appends those roots to `roots`. Returns 0, or the errno if some may be missing. That is ENODEV
+  // if the disk is unmounted.
   int ListRootsOf(const BlockHash& stored_owner, std::vector<BlockHash>* roots) const;
   std::map<BlockHash, std::vector<BlockHash>> OwnersByRoot() const;
   // Those of `roots` that have too few notes for every clear to find them (IsOwnerless in
@@ -92,11 +105,12 @@ class DiskFiles {
   // Adds all blocks to `index`, and deletes unfinished files that are too old to have a writer.
   // With `alone` set, no process is writing here, so it deletes all unfinished files.
   void List(bool alone, DiskIndex* index) const;
+  // Returns the paths of the renamed folders of cleared roots, including those of other processes.
   std::set<std::string> DroppedFolders() const;
 
  private:
   std::string PathOf(const Entry& block) const;
-  std::string NotesOf(const BlockHash& stored_owner) const;
+  std::string NotesFolderOf(const BlockHash& stored_owner) const;
   std::string NotePath(const BlockHash& stored_root, const BlockHash& stored_owner) const;
   bool HasFolder(const BlockHash& stored_root) const;
 

@@ -4,8 +4,8 @@
 // It is the directory's file `lock`. Its header also keeps counters that must survive a restart:
 //
 //   offset  bytes
-//        0      8  when the present 24 hours of the write limit (write_budget.h) began, in Unix
-//        time 8      8  bytes written since then
+//        0      8  the Unix time at which the present 24 hours of write_budget.h began
+//        8      8  bytes written since then
 //       16      8  generation; it changes whenever records are removed or could not be appended
 //       24      4  the day, counted from 1970, for which the next field holds
 //       28      4  how often the cache has shrunk without getting below a quota (quota_limit.h)
@@ -35,14 +35,16 @@ namespace kvasir {
 struct DiskChange {
   enum class Kind : uint64_t { kWritten, kUsed, kErased, kRootErased };
   Kind kind{};
-  DiskIndex::Entry entry;  // As much of it as the kind needs.
+  // kWritten needs all fields, kUsed the name and the stamp, kErased the name, and kRootErased the
+  // root.
+  DiskIndex::Entry entry;
 };
 
 class DiskJournal {
  public:
   // The first two fields of the header.
   struct Day {
-    TimeUs began = 0;
+    TimeUs began = 0;  // Unix time; 0: no day was saved.
     uint64_t written_bytes = 0;
     friend bool operator==(const Day&, const Day&) = default;
   };
@@ -54,10 +56,12 @@ class DiskJournal {
   bool IsShared() const;    // Another process has it open, or locks cannot rule that out.
   bool WasRemoved() const;  // Its file is not the one in the directory any more.
 
+  // Announces changes of this process. If the write fails, the other processes' Read returns false.
   void Append(std::span<const DiskChange> changes) const;
-  // Adds the new changes of other processes. False if some are lost.
+  // Appends the changes that other processes have announced since the last call. Returns false if
+  // some are lost; the caller must then list the directory.
   [[nodiscard]] bool Read(std::vector<DiskChange>* changes);
-  // Removes the records if they take much space.
+  // Removes all records if they take much space. The next Read of every process then returns false.
   void Trim() const;
 
   Day ReadDay() const;

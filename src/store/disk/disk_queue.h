@@ -50,28 +50,36 @@ class DiskQueue {
       std::variant<StoreErase, StoreFind, Question, Searches, BlockRead, std::shared_ptr<Writing>>;
 
   void Add(StoreErase erase) { erases_.push_back(std::move(erase)); }
+  // A lookup with the ticket 0 only marks blocks as used, and is discarded if many lookups wait.
   void Add(StoreFind find);
   void Add(Question question) { finds_.emplace_back(std::move(question)); }
   void Add(Search search);
   void Add(StoreLoad load);
   void Add(StoreOffer offer);
-  // Takes the next job; nullopt if none can start now.
+  // Takes the next job; nullopt if none can start now. At most two writes run at once, which leaves
+  // the other threads for loads.
   std::optional<Job> Next();
   // Whether it has jobs that must be done even if the store is closing.
   bool MustFinish() const { return !offers_.empty() || !erases_.empty(); }
 
   // No write starts before this call.
   void AllowWrites() { writes_allowed_ = true; }
-  // Each job of the types Searches, BlockRead and Writing ends with one of the next three calls.
+  // Each job of the types Searches, BlockRead and Writing must end with one of the next three
+  // calls, even a BlockRead that is not `wanted`. EndSearches and EndWrite may let another job
+  // start.
   void EndSearches() { is_searching_ = false; }
-  // Returns the load, with `loaded` set, when its last block has ended.
+  // `read` says whether the block is now in its buffer. Returns the load, with `loaded` set, if
+  // this was the last of its blocks to end.
   std::optional<StoreLoad> EndRead(const BlockRead& job, bool read);
-  // Returns whether DropRoot was called for the block while it was written.
+  // Returns whether DropRoot was called for the block while it was written. The caller must then
+  // not keep the block.
   bool EndWrite(const std::shared_ptr<Writing>& writing);
   // Cancels the waiting writes under a root, the hash that groups a client's blocks. For the writes
-  // that have started, EndWrite will return true.
+  // that have started, EndWrite will return true. `root` is as in StoreOffer, and not in its stored
+  // form.
   void DropRoot(const BlockHash& root);
-  // Cancels the waiting writes of one block. True if a write of it has already started.
+  // Cancels the waiting writes of one block. Returns true if a write of it is running, which cannot
+  // be cancelled.
   bool Cancel(const BlockHash& name);
 
  private:

@@ -2,6 +2,9 @@
 //
 // The limit follows the disk's free space. It is *lowered* for a while when the file system's quota
 // refuses a write (quota_limit.h). Files that are being written count towards it.
+//
+// To write a block, read lowering_count(), call Reserve, and write the file. If that fails, ask
+// YieldToQuota whether to write again. Call Release in any case.
 // Thread: any.
 #ifndef KVASIR_STORE_DISK_DISK_SPACE_H_
 #define KVASIR_STORE_DISK_DISK_SPACE_H_
@@ -28,21 +31,26 @@ class DiskSpace {
   DiskSpace(uint64_t max_bytes, const DiskFiles& files, SharedIndex& index)
       : max_bytes_(max_bytes), files_(files), index_(index) {}
 
-  uint64_t limit_bytes() const;   // 0 until the first Measure.
-  uint64_t usable_bytes() const;  // The same, or less at a full quota.
-  // Half the usable bytes, less the smaller of the cache's size and `written_bytes`; at least 0.
-  // This is the budget for the KV of batch jobs, which ends once the cache is half full and as much
-  // was also written today. It takes no lock, and uses the sizes from the last write or Measure.
+  uint64_t limit_bytes() const;  // 0 until the first Measure.
+  // The limit, or less while it is lowered.
+  uint64_t usable_bytes() const;
+  // Returns how many more bytes of KV batch jobs may save. They may fill the cache to half its
+  // usable bytes, or write that much in a day, whichever leaves more. `written_bytes` is the amount
+  // written today. It takes no lock, and uses the sizes from the last Release or Measure.
   uint64_t BytesToHalf(uint64_t written_bytes) const;
   uint64_t evicted_blocks() const;
   // How often a full quota has lowered the limit.
   uint64_t lowering_count() const { return lowering_count_.load(); }
 
-  // Sets the limit from the free space. Returns whether the disk has room for more files.
+  // Sets the limit from the free space, and ends a lowering whose time is over. It evicts nothing,
+  // so call EvictToLimit afterwards. Returns whether the disk has room for more files. Call it
+  // regularly.
   bool Measure();
   void EvictToLimit();
 
-  // Makes room for a block. Returns an evicted block whose file the caller must reuse or remove.
+  // Counts a block towards the limit, and evicts others to make room. It deletes their files,
+  // except that of the returned block, which the caller must reuse (DiskFiles::Write) or remove.
+  // nullopt is no failure: no block was evicted.
   std::optional<DiskIndex::Entry> Reserve(const DiskIndex::Entry& block);
   // Ends the block's reservation. If it was `written`, it enters the index.
   void Release(const DiskIndex::Entry& block, bool written);
@@ -50,7 +58,8 @@ class DiskSpace {
   // The write of a reserved block has failed with the errno `error`. If a quota is the cause, evicts
   // blocks. Returns whether to write again. `lowerings` is lowering_count() from before the write.
   bool YieldToQuota(const DiskIndex::Entry& block, int error, uint64_t lowerings);
-  // A new file was written, which shows that the quota has room.
+  // Call it when a write has created a file, and not reused one. That shows that the quota has
+  // room.
   void NoteNewFile();
 
  private:

@@ -21,10 +21,12 @@ namespace kvasir {
 
 class QuotaLimit {
  public:
-  uint64_t bytes() const { return bytes_; }  // UINT64_MAX: there is none.
+  // The size to which the caller must shrink the cache; UINT64_MAX if there is no limit.
+  uint64_t bytes() const { return bytes_; }
 
-  // The quota has refused a block, while the cache has `used_bytes`. Returns whether the limit was
-  // lowered. It falls by at least that block, but leaves room for one.
+  // The quota has refused a block, while the cache has `used_bytes`. Lowers the limit by at least
+  // that block, but leaves room for one. Returns false and changes nothing if evicting would not
+  // help: the cache is smaller than the block, or too many shrinks have failed.
   bool NoteRefusal(uint64_t block_bytes, uint64_t used_bytes, TimeUs now) {
     if (block_bytes > used_bytes || failed_shrink_count_ >= kMaxFailedShrinkCount) return false;
     ++failed_shrink_count_;
@@ -35,6 +37,7 @@ class QuotaLimit {
   // The same for a stored response, or a file that records a clear. Unlike KV, these cannot be
   // computed again, so the cache shrinks more often for them.
   bool NoteRefusedRecord(uint64_t used_bytes, TimeUs now) {
+    // The file's size is not known here, and a sixteenth of a small cache would free too little.
     constexpr uint64_t kMinStepBytes = 64 << 10;
     if (used_bytes == 0 || failed_shrink_count_ >= kMaxFailedShrinkCountForRecords) return false;
     ++failed_shrink_count_;
@@ -50,6 +53,7 @@ class QuotaLimit {
   // A new file was written, so the quota has room. Overwriting the file of an evicted block does
   // not count, because that succeeds even above the quota.
   void NoteNewFile() { failed_shrink_count_ = 0; }
+  // Removes the limit if the pause after the last refusal is over. Call it regularly.
   void LiftIfDue(TimeUs now) {
     if (!pause_.Lasts(now)) bytes_ = UINT64_MAX;
   }

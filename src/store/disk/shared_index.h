@@ -47,22 +47,28 @@ class SharedIndex {
   Use NoteUse(const BlockHash& name, TimeUs stamp);
   // Changes the index of this process. TellOthers does so for the other processes.
   void Apply(const DiskChange& change);
-  // Takes out the least valuable blocks until `room_bytes` more fit, and returns these changes.
+  // Takes the least valuable blocks out of the index, until `room_bytes` more fit within
+  // `limit_bytes` or the index is empty. The caller must pass the returned changes to TellOthers,
+  // and delete the files.
   std::vector<DiskChange> Evict(uint64_t room_bytes, uint64_t limit_bytes);
   // An erased root's blocks vanish at once, but their entries stay in memory until this call frees
   // them. Other threads go on meanwhile.
   void FreeErased();
 
-  // nullptr: the directory cannot be written.
+  // nullptr before SetJournal, and if the directory cannot be written. TellOthers and FollowOthers
+  // then do nothing.
   std::shared_ptr<DiskJournal> journal() const;
+  // A new journal makes a listing due, because its earlier records are not read.
   void SetJournal(std::shared_ptr<DiskJournal> opened);
   void TellOthers(std::span<const DiskChange> changes) const;
-  // Applies the new changes of other processes, and returns how many bytes these have written.
+  // Applies the changes that other processes have made since the last call. Returns the bytes of
+  // the blocks that they have written, for the daily write limit (write_budget.h).
   uint64_t FollowOthers();
 
   // Whether the index may lack changes, so that the directory must be listed.
   bool must_list() const;
-  // One thread calls these two around a listing of the directory.
+  // One thread calls BeginListing, lists the directory into a new DiskIndex, and passes that to
+  // EndListing.
   void BeginListing();
   void EndListing(DiskIndex listed);
 

@@ -26,6 +26,8 @@ class WriteBudget {
   // Why a block of `bytes` exceeds the size limit `limit_bytes` or today's budget; empty if it
   // fits.
   std::string WhyNoRoom(uint64_t bytes, uint64_t limit_bytes) const;
+  // Whether the block fits, and no pause lasts. Here and in NoteWrite, `now` is on the steady
+  // clock.
   bool Allows(uint64_t bytes, uint64_t limit_bytes, TimeUs now) const {
     return !pause_.Lasts(now) && WhyNoRoom(bytes, limit_bytes).empty();
   }
@@ -33,13 +35,15 @@ class WriteBudget {
   // A write of this process has ended with the errno `error`, or 0.
   void NoteWrite(uint64_t bytes, int error, TimeUs now);
   void NoteWritesOfOthers(uint64_t bytes) { today_.written_bytes += bytes; }
-  // The disk has free space. Returns whether that ends a pause that a full disk has caused.
+  // Call it when the disk has free space. If the last write has failed on a full disk, it ends the
+  // pause and returns true.
   bool NoteFreeSpace();
 
-  uint64_t written_bytes() const { return today_.written_bytes; }
+  uint64_t written_bytes() const { return today_.written_bytes; }  // Today, by all processes.
   // Continues with the count that an earlier process has saved in the directory's journal, if any.
   void Resume(const DiskJournal::Day& day);
-  // Returns the present day's count, after beginning a new day if 24 hours have passed.
+  // Returns the present day's count, after beginning a new day if 24 hours have passed. `wall_now`
+  // is Unix time. No other method renews the budget, so call it regularly.
   DiskJournal::Day Today(TimeUs wall_now);
 
  private:

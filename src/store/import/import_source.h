@@ -22,9 +22,10 @@
 
 namespace kvasir {
 
-// A record without its content. In a text, `sealed` has only the content's size, in decimal digits.
+// A record without its content. In a text, the field `sealed` has the content's size in decimal
+// digits, in place of the encrypted content.
 struct ListedRecord : Record {
-  // Identifies the store to which it must still be sent; empty if there is none.
+  // Identifies the remote store to which the record must still be sent; empty if there is none.
   std::string outbox;
 
   // True for a text, and for a tombstone that has not reached its store.
@@ -50,13 +51,16 @@ class ImportSource {
  public:
   virtual ~ImportSource() = default;
 
+  // Lists all records, which may include expired ones.
   virtual StatusOr<std::vector<ListedRecord>> List() = 0;
   // As List, but a text may lack all fields other than its name. That can be much faster.
   virtual StatusOr<std::vector<ListedRecord>> ListNames() { return List(); }
   // Reads the texts with these names, and leaves out those that have gone meanwhile.
   virtual StatusOr<std::vector<Record>> Read(std::span<const std::string> names) = 0;
+  // Deletes these texts from the source, and leaves no tombstones for them.
   virtual Status Remove(std::span<const Record> texts) = 0;
   virtual StatusOr<std::string> ReadMark() = 0;  // Empty if there is none.
+  // Replaces the mark with a text from MarkOf.
   virtual Status WriteMark(const std::string& mark) = 0;
   virtual std::string mark_name() const = 0;  // Its file or key, for messages.
 };
@@ -69,6 +73,7 @@ struct MarkHead {
   std::string target;  // Identifies the database that got the records; empty if there is no mark.
   std::string place;   // Identifies the store to which the source belongs (response_import.h).
 };
+// Returns the text of a mark which says that `records` were imported.
 std::string MarkOf(const MarkHead& head, std::span<const ListedRecord> records);
 MarkHead HeadOfMark(const std::string& mark);
 

@@ -24,15 +24,16 @@ class ImportTarget {
  public:
   virtual ~ImportTarget() = default;
 
-  // A header is Record::Encode of a ListedRecord, which has no content. `place` identifies the
-  // source.
+  // Adds texts and clears to the ledger of `place`, the id of the store from which they come
+  // (response_import.h). Each header is Record::Encode of a ListedRecord, which has no content.
   virtual Status AddToLedger(const std::string& place, std::span<const std::string> headers) = 0;
+  // Returns the headers that this and earlier imports have added for `place`.
   // REQUIRES: AddToLedger has succeeded.
   virtual StatusOr<std::vector<std::string>> ReadLedger(const std::string& place) = 0;
   // Adds the tombstones, and deletes their texts.
   virtual Status Erase(std::span<const Record> tombstones) = 0;
   // Adds the texts, except those that are erased or have no room. A text that the database has
-  // already takes the later expiry.
+  // already takes the later expiry. Leaving a text out is no error, so check the result with Find.
   // REQUIRES: RecordCodec::Open succeeds for them with the target's store key.
   virtual Status Add(std::span<const Record> texts) = 0;
   // Returns the records that exist. RecordCodec::Open succeeds for a text unless it is damaged, but

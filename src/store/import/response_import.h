@@ -33,17 +33,22 @@ struct ImportPlan {
     std::unique_ptr<ImportSource> records;
     // Several servers use it. They do not start until it has a mark, so writing that must succeed.
     bool is_shared = false;
-    bool gives_texts = true;          // False: it is read only for the erasures in its outboxes.
-    bool waits_for_postgres = false;  // Its outboxes are for PostgreSQL, and not for a --kv-remote.
+    // False: its responses are not copied, and it gets no mark. It is read only for the erasures in
+    // its outboxes.
+    bool gives_texts = true;
+    // Its outboxes are for PostgreSQL, and not for a --kv-remote.
+    bool waits_for_postgres = false;
   };
 
   std::vector<Source> sources;
   std::unique_ptr<ImportTarget> target;
-  std::string target_address;
+  std::string target_address;  // For messages.
+  // The id of the target as a place. The marks name it, and records of this place need no ledger
+  // (import_target.h).
   std::string target_place;
   bool is_target_shared = false;  // The target is PostgreSQL, which all servers of a fleet can use.
-  // The place of each known outbox for a --kv-remote. A clear in another such outbox fails the
-  // import.
+  // Maps each known outbox for a --kv-remote (ListedRecord::outbox) to the id of that store's
+  // place. A clear in another such outbox fails the import.
   std::map<std::string, std::string> places_of_outboxes;
   std::optional<BlockCodec::Key> key;  // The store key, with which the responses are encrypted.
   bool removes = false;  // Deletes the imported, erased and expired responses from their sources.
@@ -57,7 +62,8 @@ struct ImportCounts {
   uint64_t without_room = 0;  // They did not fit into the target.
 };
 
-// Logs its progress.
+// Logs its progress. `now` is Unix time; records that have expired by then are not copied.
+// Unreadable responses and those without room are counted, and are no error.
 StatusOr<ImportCounts> ImportResponses(const ImportPlan& plan, TimeUs now);
 
 }  // namespace kvasir

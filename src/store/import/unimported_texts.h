@@ -30,14 +30,16 @@ Status NeedsImport(const std::string& source, const std::string& argument);
 
 class UnimportedTexts {
  public:
+  // `key` is the store key, from which the names of the responses are derived.
   UnimportedTexts(StoreMembers members, const std::optional<BlockCodec::Key>& key)
       : members_(std::move(members)), codec_(key) {}
 
   // Fails if a store has responses to import. A store that is down is no error.
   Status CheckAtStart();
-  // Returns the stores that may have one of the responses `lookup.ids`, each with a reason.
-  // Responses up to `cleared_at`, the time of the client's last clear, do not count. `will_retry`
-  // is set for the stores that have not answered.
+  // Returns the stores that may have one of the responses `lookup.ids`, each with a reason. Only if
+  // the result is empty may the ids be called unknown. Responses up to `cleared_at`, the Unix time
+  // of the client's last clear, do not count. `will_retry` is true for a store that has not
+  // answered, and false for one that must be imported.
   std::vector<UnconfirmedDrop> Find(const RecordRequest& lookup, TimeUs cleared_at);
 
  private:

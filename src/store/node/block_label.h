@@ -19,7 +19,7 @@
 namespace kvasir {
 
 struct BlockLabel {
-  static constexpr size_t kOffset = 96;
+  static constexpr size_t kOffset = 96;  // Where the label lies in the header.
 
   // A *run* is 16 consecutive blocks that are kept on the same nodes. This is the first eight bytes
   // of the hash that chooses those nodes; 0: unknown.
@@ -34,6 +34,8 @@ struct BlockLabel {
   bool is_value() const { return expires_at != 0; }
   bool HasExpired(TimeUs now) const { return is_value() && expires_at <= now; }
 
+  // Both take the block's header from its first byte.
+  // REQUIRES: it has at least kOffset + sizeof(BlockLabel) bytes.
   static BlockLabel Read(std::span<const std::byte> header) {
     BlockLabel label;
     std::memcpy(static_cast<void*>(&label), &header[kOffset], sizeof(label));

@@ -143,12 +143,12 @@ std::shared_ptr<const NodeBlocks::Transfer> NodeBlocks::Get(const NodeKey& key, 
   load.blocks.push_back({key.name, NodeGroupOf(bytes), *std::move(buffer)});
   load.deadline = transfer->wait_to = now + kLoadFromDisk;
   readings_[load.ticket] = transfer;
-  Follow(transfer);
+  NoteArriving(transfer);
   disk_->Load(std::move(load));
   return transfer;
 }
 
-void NodeBlocks::Follow(const std::shared_ptr<Transfer>& transfer) {
+void NodeBlocks::NoteArriving(const std::shared_ptr<Transfer>& transfer) {
   std::erase_if(arriving_, [](const auto& each) { return each.expired(); });
   arriving_.push_back(transfer);
 }
@@ -157,7 +157,7 @@ std::shared_ptr<NodeBlocks::Transfer> NodeBlocks::BeginSet(const NodeKey& key, s
                                                            bool replaces) {
   auto transfer = std::make_shared<Transfer>(Transfer{key, bytes, replaces});
   if (replaces || table_.SizeOf(key.name) != bytes) transfer->buffer = table_.Allocate(bytes);
-  Follow(transfer);
+  NoteArriving(transfer);
   return transfer;
 }
 

@@ -15,9 +15,11 @@
 // Each block is in memory only once: the table, the disk's writer and the transfers in flight share
 // it. Blocks that were evicted from memory are read from the disk again.
 //
-// Find and Get do not wait for the disk. They return an object that is ready now, or after a later Turn.
-// Erasures and overwrites do wait for it. While the disk hangs they fail, and memory is still
-// served.
+// Find and Get do not wait for the disk. They return an object that later calls of Turn complete.
+// It is final once its `wait_to` is 0 or has passed. Erasures and overwrites do wait for the disk.
+// While it hangs they fail, and memory is still served.
+//
+// `now`, `used_at` and `wait_to` are on the steady clock. Labels and tombstones have Unix times.
 // Invariant: an erasure or overwrite succeeds only if a restart cannot undo it: the earlier block's
 //            file is gone, and the tombstone is saved. One that fails may still hide the earlier
 //            block.
@@ -56,7 +58,8 @@ bool IsSoundBlock(const BlockHash& name, std::span<std::byte> sealed);
 
 // Totals since the start, and what there is now.
 struct NodeNumbers {
-  uint64_t connections = 0;                    // Now; those that have logged in.
+  // The open connections that have logged in, without those of other nodes.
+  uint64_t connections = 0;
   std::map<std::string, uint64_t> transports;  // The same, by RespLink::transport().
   uint64_t blocks = 0;                         // This and the next two refer to memory.
   uint64_t bytes = 0;
@@ -98,7 +101,7 @@ class NodeBlocks {
   // A block that comes from a client or from the disk, or goes to a client.
   struct Transfer {
     NodeKey key;
-    size_t bytes = 0;
+    size_t bytes = 0;       // The sealed block's size. `buffer` may be longer.
     bool replaces = false;  // It overwrites a block of that name.
     std::optional<BlockBuffer> buffer = std::nullopt;
     // The disk may fill `buffer` until this time; 0: there is nothing to wait for.
@@ -113,7 +116,9 @@ class NodeBlocks {
   // which it does once the disk has answered or has timed out.
   template <typename Result>
   using Polled = std::function<std::optional<Result>(TimeUs now)>;
-  // kNo: there was no memory, or the block was erased meanwhile.
+  // kYes: the node has this block, or a later value of that name. kNo: there was no memory, or the
+  // block was erased meanwhile. kDamaged: IsSoundBlock is false. kDiskFails: the erasure of the
+  // earlier block could not be recorded.
   enum class Stored : uint8_t { kYes, kNo, kDamaged, kDiskFails };
   // Why a block arrives.
   struct Origin {
@@ -123,7 +128,10 @@ class NodeBlocks {
   };
   // What another node must know before it copies blocks here. With a disk, the space is the disk's.
   struct Stock {
-    std::string held;  // For each name '1', '0', or 'w' while it waits for the disk.
+    // For each name, '1' if the block is held and '0' if it is not. 'w': it is only in memory so
+    // far, and the disk still has blocks to write.
+    std::string held;
+    // Less a reserve, because several nodes may send at once. It is never negative.
     int64_t free_bytes = 0;
     TimeUs victim_age_us = 0;  // How long the block that is evicted next was not used.
     // Servers are loading blocks from here, so the other node should go slowly.
@@ -142,35 +150,48 @@ class NodeBlocks {
                                       TimeUs now);
   bool Contains(const NodeKey& key) const;
   void Use(const NodeKey& key, TimeUs now);  // Marks the block as used, which delays its eviction.
+  // Reads a block's size and label. If the disk does not answer in time, a block that is not in
+  // memory counts as missing.
   Polled<Header> HeaderOf(const NodeKey& key, TimeUs now);
-  // The result gets no buffer if there is no such block of that size.
+  // Loads a block whose sealed size is `bytes`. The final result has no buffer if there is no such
+  // block of that size, if it is withheld, or if memory is short or the disk is too slow.
   std::shared_ptr<const Transfer> Get(const NodeKey& key, size_t bytes, TimeUs now);
 
-  // To store a block, the caller fills the buffer from BeginSet and calls EndSet. There is no
-  // buffer if the node has no memory, or keeps the copy that it has.
+  // To store a block, the caller fills the first `bytes` of the transfer's buffer, and calls
+  // EndSet. There is no buffer if the node has no memory, or if `replaces` is false and a copy of
+  // that size is in memory. Call EndSet then too, for the result. `used_at` is the time of the
+  // block's last use.
   std::shared_ptr<Transfer> BeginSet(const NodeKey& key, size_t bytes, bool replaces = false);
   Stored EndSet(const Transfer& transfer, TimeUs used_at, const Origin& origin);
-  // Stores a gateway's value, unless a later write is known. False: the disk fails.
+  // Stores a gateway's value, and adds a tombstone just before its time to erase the earlier
+  // values. If a later write or erasure is known, it stores nothing and returns true. Returns false
+  // if the disk fails.
   // REQUIRES: IsSoundBlock is true for it, and it has a label.
   bool Put(const NodeKey& key, const BlockBuffer& sealed, TimeUs used_at);
-  // Ends when the disk has the value of the last Put, so that writers cannot outrun the disk.
+  // Ends when the disk has finished with the value of the last Put, or after three seconds, so that
+  // writers cannot outrun the disk. The result is always true, and does not say that the value was
+  // written.
   Polled<bool> AwaitWrite(TimeUs now);
 
-  Status Erase(const NodeKey& key);  // Fails if the block's file stays.
+  // Erase and DropRoot keep no tombstone, so another node's copy may return. Erase fails if the
+  // block's file may still be there.
+  Status Erase(const NodeKey& key);
   // Erases all blocks of a root or an owner. False: the disk has failed to delete them, and tries
   // again.
   bool DropRoot(const BlockHash& root);
   void Own(const BlockHash& owner, const BlockHash& root);  // Notes that the root has this owner.
 
-  // Delete, Clear, RepeatClear and Bury also keep a tombstone. They may read and write the disk,
-  // and return false if it fails.
+  // Delete, Clear, RepeatClear and Bury also keep a tombstone, which Delete and Clear do only in a
+  // cluster. They may read and write the disk, and return false if it fails.
   bool Delete(const NodeKey& key);
   // Erases all blocks of a root or an owner, as a client has asked `age_us` ago.
   bool Clear(const BlockHash& root, TimeUs age_us);
-  // Does a part of the work of Clear, since each root costs a rename on the disk. Call it until it
-  // returns false. Then so few roots are left that Clear is quick.
+  // Does a part of the work of Clear, since each root costs a rename on the disk. Returns true if
+  // it has done a part and must be called again. False is no failure: so few roots are left that
+  // Clear is quick. Clear must follow in any case.
   bool ClearSlice(const BlockHash& owner, TimeUs age_us);
-  // As Clear, for a clear that the node may have carried out already.
+  // As Clear, for a clear that the node may have carried out already. It erases nothing if the node
+  // has a tombstone from about that time or later, and otherwise works as Bury.
   bool RepeatClear(const BlockHash& root, TimeUs age_us);
   // Adds a tombstone. Erases the blocks that it covers, and perhaps later blocks of the same roots.
   bool Bury(const Tombstone& tombstone);
@@ -182,9 +203,11 @@ class NodeBlocks {
   const Tombstones& tombstones() const { return tombstones_; }
   const RootOwners& owners() const { return *owners_; }
 
-  // nullopt: `epoch` is not that of set_epoch, or the disk must catch up first.
+  // The answer to KV.STOCK. Returns nullopt if the asking node should try again later: its `epoch`
+  // is not that of set_epoch, or the disk is not listed yet or has too much to write.
   std::optional<Stock> StockOf(uint64_t epoch, const std::vector<BlockHash>& names,
                                TimeUs now) const;
+  // Sets the epoch for which StockOf answers. It does not change standing().
   void set_epoch(uint64_t epoch) { epoch_ = epoch; }
   const NodeStanding& standing() const { return standing_; }
   void set_standing(const NodeStanding& standing) { standing_ = standing; }
@@ -195,8 +218,10 @@ class NodeBlocks {
   bool serves(TimeUs now) const { return now < serves_until_; }
   TimeUs started_at() const { return started_at_; }  // Unix time.
 
-  // Takes the disk's answers, gives it new blocks, and frees some cleared ones. True if an answer has come.
+  // Takes the disk's answers, gives it new blocks, and frees the memory of some cleared ones.
+  // Returns true if an answer has come, so that a result of Find or Get may have become final.
   bool Turn(TimeUs now);
+  // Whether blocks still wait to be written to the disk.
   bool is_writing() const { return !unwritten_.empty() || *writing_bytes_ > 0; }
   // Whether Turn must be called soon: the disk's answers wake no thread.
   bool needs_turn() const {
@@ -219,13 +244,15 @@ class NodeBlocks {
   void EraseFromMemory(const std::set<BlockHash>& roots);
   // Whether a clear of that age is older than this process.
   bool PrecedesStart(TimeUs age_us) const;
-  void Follow(const std::shared_ptr<Transfer>& transfer);  // Adds it to `arriving_`.
+  void NoteArriving(const std::shared_ptr<Transfer>& transfer);  // Adds it to `arriving_`.
   void TakeFromDisk(StoreLoad load, TimeUs now);
   void WriteToDisk();
   void OfferToDisk(const DiskIndex::Entry& entry);
   bool EraseCleared(const Tombstone& clear);
   bool AddCoveredFiles(const BlockHash& root, TimeUs at, bool needs_one,
                        std::vector<BlockHash>* covered) const;
+  // The time in the block's label; kNever if there is no such block. It is 0, older than every
+  // erasure, if the block may be on a disk that hangs or is unmounted.
   TimeUs WrittenAt(const NodeKey& key) const;
   bool HasLiveFile(const BlockHash& name) const;
   bool IsWithheld(const NodeKey& key) const {

@@ -40,11 +40,14 @@ struct NodeReply {
   std::shared_ptr<const NodeBlocks::Finding> finding = nullptr;  // Which blocks are held.
   std::shared_ptr<const NodeBlocks::Transfer> block = nullptr;
   TimeUs send_by = kNever;  // After this time, nil is sent in place of `block`.
-  size_t bytes = 0;         // The memory that the reply holds.
+  // The memory that the reply holds. NodeSession adds that of `text` and `block` when it queues the
+  // reply.
+  size_t bytes = 0;
   // Returns the real reply once that is ready. The client's later commands must wait until then.
   NodeBlocks::Polled<NodeReply> deferred = nullptr;
 
-  // Until when the reply waits for the disk; 0 if it can be sent now.
+  // Until when `finding` or `block` waits for the disk; 0 if it can be sent now. It does not cover
+  // `deferred`.
   TimeUs wait_to() const;
 };
 
@@ -60,11 +63,14 @@ class NodeCommands {
 
   explicit NodeCommands(NodeBlocks& blocks) : blocks_(blocks) {}
 
-  // `name` is the first word in upper case.
+  // `words` is the whole command, and `name` is its first word in upper case. `now` is on the
+  // steady clock.
   NodeReply Answer(std::string_view name, const Words& words, TimeUs now);
-  // Used in place of Answer for a command whose last argument is a Value.
+  // Used in place of Answer if `command.value_bytes` is not 0. The caller receives the argument
+  // into the result's `place`, and then calls its `finish`.
   Value BeginValue(std::string_view name, const RespCommand& command);
-  // Returns an OK that is deferred until the disk has written the last block of NodeBlocks::Put.
+  // Returns an OK that is deferred until NodeBlocks::AwaitWrite ends, which it also does if the
+  // disk is too slow.
   NodeReply ConfirmPut(TimeUs now);
 
  private:

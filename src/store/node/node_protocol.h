@@ -31,7 +31,8 @@
 //   KV.BURY tombstone             Adds a tombstone (store/node/tombstones.h).
 //   KV.TOMBSTONES start cursor    [start, cursor, tombstones...]: the next page after `cursor`.
 //                                 Both arguments come from the last reply. `start` identifies the
-//                                 node's process, so after its restart the list begins anew.
+//                                 node's process, so after its restart the list begins anew. Begin
+//                                 with 0 for both. A page without tombstones ends the list.
 //   KV.STOCK epoch names...       Which of the blocks are held, and the free space
 //                                 (NodeBlocks::Stock). No block counts as used. TRYAGAIN: the node
 //                                 follows another map, or its disk is busy.

@@ -36,6 +36,7 @@ struct NodeDoor {
   Replaceable<std::vector<std::string>> passwords;  // None: every client is let in.
   Replaceable<std::optional<TlsContext>> tls;       // A new one applies to new connections.
   std::shared_ptr<Rdma> rdma;                       // nullptr: the node offers no RDMA.
+  // Further logins are refused while NodeNumbers::connections has this value.
   size_t max_connections = 1024;
 };
 
@@ -49,7 +50,8 @@ class NodeSession {
 
   // Does what can be done without waiting. False: the session is over.
   bool Work(TimeUs now);
-  // Adds what poll must wait for, and returns when Work is due if none of that happens.
+  // Adds what poll must wait for, and returns when Work is due if none of that happens: 0 for at
+  // once, and kNever if only an event makes it due. All times are on the steady clock.
   TimeUs AddEvents(std::vector<pollfd>* events);
 
   bool logged_in() const { return logged_in_; }

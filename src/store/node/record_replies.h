@@ -23,7 +23,8 @@ namespace kvasir {
 // The reply to REC.ROOM, by which a server knows a node without responses.
 inline constexpr int64_t kNoRoomForRecords = -1;
 
-// Returns the encoded reply. `argument` is empty if it was too large to keep.
+// Returns the encoded reply. `command` is the first word in upper case, such as REC.ROOM.
+// `argument` is the last word, or empty if that was too large to keep.
 std::string ReplyAboutRecords(NodeBlocks& blocks, std::string_view command,
                               const std::string& argument);
 

@@ -46,18 +46,23 @@ class Tombstones {
   static constexpr size_t kMaxCount = size_t{1} << 18;
   static constexpr size_t kCountPerPage = 256;
 
-  // With an empty `directory`, they are only in memory. The file is written through `calls`.
+  // Reads the tombstones that are saved in `directory`. If that is empty, they are only in memory.
+  // The file is written through `calls`, whose timeout makes Save fail while the disk hangs.
   explicit Tombstones(
       const std::string& directory,
       std::shared_ptr<DiskCalls> calls = std::make_shared<DiskCalls>(/*patience_us=*/0));
   ~Tombstones();
 
-  TimeUs TimeOf(const NodeKey& key) const;  // kNoTombstone if there is none.
-  void Add(const Tombstone& tombstone);     // It takes effect at once, but only in memory.
+  // The time of the tombstone with exactly this key; kNoTombstone if there is none. For a block, it
+  // ignores the tombstones of its root and owners, which NodeBlocks::ErasedAt includes.
+  TimeUs TimeOf(const NodeKey& key) const;
+  // The tombstone takes effect at once, but is only in memory until Save.
+  void Add(const Tombstone& tombstone);
   // Succeeds if all tombstones now survive a restart, or if there is no directory.
   Status Save();
   // Returns Tombstone::Text of the next kCountPerPage tombstones, in the order in which they were
-  // added. `cursor` starts at 0, and is advanced past them.
+  // added. `cursor` starts at 0, and is advanced past them. An empty result means that no more have
+  // been added.
   std::vector<std::string> After(uint64_t* cursor) const;
 
  private:

@@ -25,16 +25,19 @@ namespace kvasir {
 
 struct RdmaSettings {
   std::string transports;  // In the syntax of the variable UCX_TLS. Empty: RDMA is not wanted.
-  std::string devices;     // In the syntax of UCX_NET_DEVICES.
-  std::string ignored;     // The entries of those variables that are not for RDMA, for a warning.
+  // In the syntax of UCX_NET_DEVICES. ChooseRdma gives "all" if none is named.
+  std::string devices;
+  std::string ignored;  // The entries of those variables that are not for RDMA, for a warning.
 };
 
-// Combines --rdma with the values of UCX_TLS and UCX_NET_DEVICES. Each may be empty. The result has
+// Combines `option`, the list of devices from --rdma, with the values of UCX_TLS and
+// UCX_NET_DEVICES. Each may be empty, and `option` replaces the variable's devices. The result has
 // only transports of RDMA, so UCX opens no TCP port.
 RdmaSettings ChooseRdma(std::string_view option, std::string_view ucx_tls,
                         std::string_view ucx_net_devices);
 
-// Fails if one of the devices is not in this machine, or its port is not active.
+// Fails if one of the devices is not in this machine, or its port is not active. `devices` is as in
+// RdmaSettings, and "all" always passes.
 Status CheckRdmaDevices(std::string_view devices);
 
 // Thread: any, but Open sets environment variables, so no other thread may read those meanwhile.
@@ -62,14 +65,17 @@ class RdmaStream {
                                                       size_t max_unread_bytes);
   ~RdmaStream();
 
+  // The opaque bytes that the peer passes to its Connect.
   const std::string& address() const;
   // Both sides call this once, before the methods below. UCX trusts the bytes of `peer_address`.
   Status Connect(const std::string& peer_address);
 
-  // `owner` keeps the bytes alive, and is released when they are sent.
+  // Queues bytes, which later calls of Work send. `owner` keeps them alive, and is released when
+  // they are sent. A failure shows in the next Work.
   void Send(std::span<const std::byte> bytes, std::shared_ptr<const void> owner);
   size_t unsent_bytes() const;
-  // Takes at most `bytes` of what has arrived. If `to` is null, they are thrown away.
+  // Takes at most `bytes` of those that Work has received, and returns their number, which may be
+  // 0. If `to` is null, they are thrown away.
   size_t Receive(void* to, size_t bytes);
 
   // Does what can be done without waiting. After an error the stream is of no use.

@@ -32,8 +32,10 @@ class RespLink {
   explicit RespLink(int socket);
 
   int socket() const { return socket_.get(); }
+  // Call it before the first Flush or Receive, which then also carry out the handshake.
   void UseTls(TlsSession session) { tls_ = std::move(session); }
   // From here on, values are sent through `stream`, and may arrive through it.
+  // REQUIRES: RdmaStream::Connect has succeeded.
   void UseRdma(std::unique_ptr<RdmaStream> stream);
   // How values travel: "tcp", "tls" or "rdma".
   std::string_view transport() const;
@@ -50,7 +52,8 @@ class RespLink {
 
   // The parser of the received bytes.
   RespReader& reader() { return reader_; }
-  // Gives the reader some of the bytes that have arrived, and returns their number.
+  // Gives the reader some of the bytes that have arrived, and returns their number. 0 means that
+  // none have arrived yet; a closed connection is the error kInternal.
   // REQUIRES: the reader has just said that it needs more.
   StatusOr<size_t> Receive();
 

@@ -29,12 +29,14 @@ class RespPeer {
   // One command and its reply. The command is `words`, then `value` or `block` if one is set, and
   // then `last_words`.
   struct Call {
-    RespPeer* peer = nullptr;
+    RespPeer* peer = nullptr;  // Must be set. The calls of one Run may have different peers.
     std::vector<std::string> words;
     std::shared_ptr<const std::string> value = nullptr;  // A large argument, which is not copied.
     std::vector<std::string> last_words = {};
-    ServerAddress server = {};  // Where to send it. With an empty host, any of the peer's servers.
-    RespReply reply = {};       // Run sets it. It is an error also if no reply came.
+    // Where to send it. With an empty host, any of the peer's servers. Run sets it to the server
+    // that has replied, and empties it if none has.
+    ServerAddress server = {};
+    RespReply reply = {};  // Run sets it. It is an error also if no reply came.
     std::shared_ptr<const BlockBuffer> block = nullptr;  // As `value`, for a KV block.
     // If the reply is a string of exactly this buffer's size, it is received into this buffer.
     std::shared_ptr<const BlockBuffer> place = nullptr;
@@ -55,7 +57,8 @@ class RespPeer {
   static void Run(std::span<Call> calls);
   // Runs one command. An error reply becomes an error.
   StatusOr<RespReply> Ask(std::vector<std::string> words, const ServerAddress& server = {});
-  // The servers that together have all keys.
+  // Returns the servers that together have all keys: the masters of a cluster, or else the servers
+  // in the URL.
   StatusOr<std::vector<ServerAddress>> Masters();
 
   bool is_node() const { return IsStorageNode(url_); }
