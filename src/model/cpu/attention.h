@@ -46,35 +46,40 @@ class CpuAttention {
  public:
   static constexpr StepPhase kNormPhase = StepPhase::kNorm;  // Profiles count the part's norm here.
 
-  // All references must outlive this object.
+  // `layers` are those that this process computes. `index` serves layers with sparse attention, and
+  // `relative` those with relative attention. All references must outlive this object.
   CpuAttention(const ModelConfig& config, LayerRange layers, const KvMemory& kv,
                const CpuKeyIndex& index, CpuRelative& relative, CpuStep& step, CpuStream& stream);
   // These take the shared buffers and one worker's own, in sizes that suit the widest layer.
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
-  // Once a step, for all layers. One thread calls Plan before the workers start. In the step's
-  // first phase, one worker calls PrepareRow for each row, which computes its RoPE angles.
+  // These run once a step, for all layers. One thread calls Plan after CpuStep::Begin, before the
+  // workers start. In the step's first phase, one worker calls PrepareRow for each row, which
+  // computes its RoPE angles.
   void Plan();
   void PrepareRow(uint32_t row);
 
   // Stores the KV of `input`, and adds the part's result to the residual stream. If the part is the
   // last one with KV or a state, it may first drop the rows without logits (CpuStep::drops_rows).
+  // `shape` is the operation of `part`, which has the weights. `input` is the normalized residual
+  // stream (CpuStream::Normalize).
   void Run(int worker, const Attention& shape, const BoundPart& part, const Activations& input);
-  // Only stores the KV.
+  // Takes the place of Run if only the part's KV is needed. It stores that, and leaves the residual
+  // stream as it is.
   void KeepKv(int worker, const Attention& shape, const BoundPart& part, const Activations& input);
 
  private:
   // How phase 2 is divided. Layers share a Tiling if they have the same KV group and the same
   // number of query heads for each KV head.
   struct Tiling {
-    uint32_t kv_group;
-    uint32_t query_group;  // Query heads for each KV head.
-    uint32_t head_count;   // All query heads.
-    uint32_t max_band_heads;
-    uint32_t state_floats;  // The size of one row's partial result (AttentionState), at most.
+    uint32_t kv_group;        // The layers that share a block table (KvLayout::groups).
+    uint32_t query_group;     // Query heads for each KV head.
+    uint32_t head_count;      // All query heads.
+    uint32_t max_band_heads;  // The upper limit of band_heads.
+    uint32_t state_floats;    // The size of one row's partial result (AttentionState), at most.
     AttentionPlan plan;
-    // For each band of a split tile, the chunks that are not computed yet.
+    // For each band of a tile whose context is split, the chunks that are not computed yet.
     std::vector<std::atomic<uint32_t>> chunks_left;
     uint32_t band_heads = 0;  // Query heads in a band, in this step.
     uint32_t band_count = 0;
@@ -105,6 +110,7 @@ class CpuAttention {
     bool team_merges;
     bool adapts_output;  // A LoRA adapter changes the output projection.
 
+    // The KV head of the band's first query head, which all of its heads share.
     uint32_t KvHeadOf(uint32_t band) const {
       return tiling.band_count == shape.kv_head_count
                  ? band
@@ -131,6 +137,7 @@ class CpuAttention {
   void ResolveBlocks();
   void BuildPlans(const Batch& batch);
   void PlanLogitsRows();
+  // The sequence's row of block_addresses_.
   const std::byte** BlockAddresses(uint32_t kv_group, size_t sequence) const;
 
   // The projections, RoPE, and storing the KV.
@@ -141,6 +148,7 @@ class CpuAttention {
                    std::span<const float> norm, uint32_t row) const;
   void PrepareQueries(const Site& site, float* queries, uint32_t row, uint32_t band) const;
   void StoreKv(const Site& site, uint32_t row, uint32_t kv_head);
+  // `unit` holds one head's values of 16 tokens, and `token` is the place among them.
   void StoreValue(const Site& site, std::span<float> v, uint32_t kv_head, std::byte* unit,
                   uint32_t token) const;
   void StoreSequence(const Site& site, uint32_t sequence, uint32_t kv_head);
@@ -150,6 +158,8 @@ class CpuAttention {
   void AttendAll(const Site& site);
   bool IsNeeded(const Site& site, const AttentionPiece& piece) const;
   AttentionTile TileOf(const Site& site, const AttentionPiece& piece) const;
+  // `after` is the piece that the worker computes next, whose KV the kernel prefetches. It may be
+  // null.
   void AttendPiece(const Site& site, const AttentionPiece& piece, const AttentionPiece* after);
   void AttendChunks(const Site& site, const AttentionPiece& piece, const AttentionTile& tile,
                     const AttentionNext& next);
@@ -157,7 +167,9 @@ class CpuAttention {
   void MergeHeads(const Site& site, AttentionPlan::CutRow cut, uint32_t band, Slice heads);
   void FinishResults(const Site& site, float* results, uint32_t row, uint32_t first_head,
                      uint32_t heads) const;
+  // The partial results of `rows` rows, from the row `slot` of partial_results_ on.
   AttentionState StateAt(const Site& site, uint32_t slot, uint32_t rows) const;
+  // Adds to the worker's counter of KV bytes. A unit is one head's keys or values of 16 tokens.
   void CountRead(const Site& site, uint32_t units);
   void KeepLogitsRows(const Site& site);
   void QuantizeAttendedRow(const Site& site, uint32_t row);

@@ -2,7 +2,11 @@
 //
 //   out = (u + convolution(u)) / sqrt(1 + the number of taps)
 //
-// Relative attention applies it to keys and values, and a DepthMixer to the result of a sublayer.
+// A tap is the weight of one of the last few inputs u. The divisor is the square root of the number
+// of terms in the sum: u itself, and one for each tap.
+//
+// Relative attention (relative.h) applies it to keys and values, and a DepthMixer (depth_mixer.h)
+// to the result of a sublayer ("part").
 // Thread: after Append, any number of workers may call Apply. A barrier must separate it from
 // writing the inputs u.
 #ifndef KVASIR_MODEL_CPU_BLEND_H_
@@ -19,13 +23,15 @@ namespace kvasir {
 
 class Blend {
  public:
-  // Appends the weights `by_channel` [channels][taps] of further channels. Apply computes
-  // `group_width` of them at a time, such as one head.
+  // Appends the weights `by_channel` [channels][taps] of further channels, with the oldest input's
+  // tap first. Apply computes a group of `group_width` channels at a time, such as one head.
+  // REQUIRES: the channels are whole groups.
   void Append(std::span<const float> by_channel, uint32_t taps, uint32_t group_width);
 
-  // Computes the group that begins with channel `first`, for the token `at`. `states` has the
-  // inputs u of `part`. `token_taps` are further taps that depend on the token, the newest input's
-  // first. They may be empty.
+  // Writes the group that begins with channel `first` to `out` [group_width], for the token `at`.
+  // `states` has the inputs u of `part`. `token_taps` are further taps that depend on the token and
+  // are the same for all channels, the newest input's first. They are empty, or as many as the
+  // other taps.
   void Apply(const StateStaging& states, const BoundPart& part, const CpuStep::RowPlace& at,
              size_t first, std::span<const float> token_taps, std::span<float> out) const;
 

@@ -6,8 +6,8 @@
 // next part as a mixture of the sums. These are two phases, with a barrier after each.
 //
 // In a model that loops over its layers, a gate also lets in a "message", which is a mixture of the
-// sums of the pass before. That adds three phases: the product with Wdown, those with Wgain and
-// Wforget, and the gating.
+// sums of the pass before. That adds three phases: the product with the gate's low-rank matrix
+// Wdown, those with its matrices Wgain and Wforget, and the gating.
 //
 // Thread: all workers call Run together (CpuStep).
 #ifndef KVASIR_MODEL_CPU_DEPTH_MIXER_H_
@@ -31,7 +31,7 @@ namespace kvasir {
 
 class CpuDepthMixer {
  public:
-  // All but `config` must outlive this object.
+  // `parts` are all parts that this process runs. All but `config` must outlive this object.
   CpuDepthMixer(const ModelConfig& config, std::span<const BoundPart> parts, StateStaging& states,
                 CpuStep& step, CpuStream& stream);
   // Takes the buffers, and makes all parts write their results where the mixer's convolution reads
@@ -39,7 +39,9 @@ class CpuDepthMixer {
   void LayOut(ScratchLayout& scratch);
 
   // Writes the next part's input to CpuStream::x. If that part has separate inputs for its keys and
-  // values, the two accessors below return them afterwards.
+  // values, the two accessors below return them until the next Run. `mixer` is the operation of
+  // `part`, which has the weights. `before`, the preceding part, is not used; the runner passes it
+  // to all mixers alike.
   void Run(int worker, const DepthMixer& mixer, const BoundPart& part, const BoundPart* before);
   Activations key_input() const { return Shaped(inputs_[1].mixture); }
   Activations value_input() const { return Shaped(inputs_[2].mixture); }
@@ -83,6 +85,7 @@ class CpuDepthMixer {
   template <typename Body>
   void ShareInputs(const Site& site, Body body);
   void AddResultToSum(const Site& site, uint32_t row) const;
+  // Writes the mixture of the sums with the numbers `sums`, weighted by their scores with `query`.
   void Mix(std::span<const uint32_t> sums, std::span<const float> query, uint32_t row,
            std::span<float> out) const;
   void MixInput(const Site& site, uint32_t row, uint32_t input) const;
@@ -100,6 +103,7 @@ class CpuDepthMixer {
   std::map<const BoundPart*, Blend> blends_;  // The convolution of each mixer but the first.
   Buffer sum_;                                // The newest sum.
   Buffer normed_;                             // All sums, normalized and side by side.
+  // The next part's main input, and then those for its keys and its values.
   std::array<InputBuffers, DepthMixer::kMaxInputs> inputs_;
 };
 

@@ -29,13 +29,18 @@ class ExpertGroups {
     uint32_t row_count;
   };
 
-  // Takes the buffers. `max_choices` limits rows * per_row in Sort.
+  // Takes the buffers, before the first Sort. `max_choices` limits rows * per_row in Sort. Here and
+  // in Sort, `expert_count` includes the shared expert, which every row uses and which has the last
+  // number.
   void LayOut(size_t max_choices, uint32_t expert_count, ScratchLayout& scratch);
 
-  // `choices` is [rows, per_row]. REQUIRES: the experts of a row differ and are below expert_count.
+  // Replaces the groups. `choices` is [rows, per_row]. REQUIRES: the experts of a row differ and
+  // are below expert_count.
   void Sort(std::span<const ExpertChoice> choices, uint32_t per_row, uint32_t expert_count);
 
+  // An expert that no row has chosen has no group.
   std::span<const Group> groups() const { return {groups_, group_count_}; }
+  // The numbers that the group's rows have in the step.
   std::span<const uint32_t> rows(const Group& group) const {
     return {rows_ + group.first, group.row_count};
   }

@@ -28,11 +28,15 @@ class CpuExpertRouter {
  public:
   // `step` and `stream` must outlive this object.
   CpuExpertRouter(const ModelConfig& config, CpuStep& step, CpuStream& stream);
+  // These take the shared buffers and one worker's own, before the first step (step.h).
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
   // Returns the rows sorted by their experts. Every row also chooses the shared expert, if there is
   // one. Each worker gets its own copy of the same result, which is valid until its next Run.
+  // `experts` is the operation of the sublayer `part`, which has the weights. The router reads its
+  // input from the residual stream. REQUIRES: CpuStream::Normalize was called for `part`, so the
+  // stream has the preceding sublayer's result.
   const ExpertGroups& Run(int worker, const Experts& experts, const BoundPart& part);
 
  private:

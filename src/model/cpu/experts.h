@@ -5,7 +5,7 @@
 //   1. The router sorts the step's rows (tokens) into groups, by expert (expert_groups.h).
 //   2. The gate and up projections. A worker first gathers the rows of a group into its own buffer.
 //   3. The down projection. A worker takes some output columns of all experts, and adds them up.
-// Weights of the type R8 need a phase before the third, which rotates its input.
+// Weights of the type R8 multiply rotated inputs, so they need a phase for that before the third.
 //
 // With few rows and many workers, phase 3 would leave each worker too few columns to read the
 // weights fast. The columns are then cut into wide strips, and several workers share the experts of
@@ -41,10 +41,13 @@ class CpuExperts {
 
   // `step` and `stream` must outlive this object.
   CpuExperts(const ModelConfig& config, const Weights& weights, CpuStep& step, CpuStream& stream);
+  // These take the shared buffers and one worker's own, before the first step (step.h).
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
-  // Adds the part's result for `input` to the residual stream.
+  // Adds the part's result for `input` to the residual stream. `experts` is the operation of
+  // `part`, which has the weights. `input` is the normalized residual stream
+  // (CpuStream::Normalize).
   void Run(int worker, const Experts& experts, const BoundPart& part, const Activations& input);
 
  private:
@@ -81,7 +84,9 @@ class CpuExperts {
 
   Buffer TakeInput(size_t rows, ScratchLayout& scratch) const;
   Activations NormalizeForRouted(int worker, const BoundPart& part);
-  // Phase 2. If experts are paged in from a file, RequestFrom reads ahead, and Verify checks them.
+  // Phase 2. ShareBlocks calls body(group, begin, end) for ranges of blocks of 32 columns. If
+  // experts are paged in from a file, RequestFrom reads ahead from the group `first` on, and Verify
+  // checks them.
   template <typename Body>
   void ShareBlocks(const Job& job, Body body);
   void GateUp(const Job& job, const Activations& routed_input, const Activations& shared_input);
@@ -94,7 +99,9 @@ class CpuExperts {
   void Down(const Job& job);
   void DownColumns(const Job& job, uint32_t first_col, uint32_t cols);
   void DownInPieces(const Job& job, Slice node);
+  // Computes the share `cost` of a strip, whose total is the sum of DownCost over all groups.
   void DownPiece(const Job& job, uint32_t first_col, uint32_t cols, Slice cost);
+  // An estimate of the time that the group's down projection takes, relative to other groups.
   uint32_t DownCost(const Job& job, const Group& group) const;
   PackedMatrix DownMatrix(const Job& job, const Group& group, uint32_t first_col,
                           uint32_t cols) const;
@@ -125,7 +132,8 @@ class CpuExperts {
   float* routed_result_ = nullptr;
   float* dense_result_ = nullptr;
   float* products_ = nullptr;  // [rows of all groups, d_model] The down projections, with strips.
-  std::vector<StripProgress> strips_;         // By the strip's first column / 32.
+  // Indexed by the strip's first column / 32, because strips begin at multiples of 32.
+  std::vector<StripProgress> strips_;
   std::vector<WorkerBuffers> own_;            // [workers]
   const std::optional<ExpertPaging> paging_;  // Set if experts are paged in from a file.
   std::vector<std::atomic<bool>> requested_;  // [experts] This part has asked the disk for it.

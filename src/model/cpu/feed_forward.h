@@ -28,10 +28,13 @@ class CpuFeedForward {
   // `step` and `stream` must outlive this object.
   CpuFeedForward(const ModelConfig& config, const Weights& weights, CpuStep& step,
                  CpuStream& stream);
+  // These take the shared buffers and one worker's own, before the first step (step.h).
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
-  // Adds the part's result for `input` to the residual stream.
+  // Adds the part's result for `input` to the residual stream. `network` is the operation of
+  // `part`, which has the weights. `input` is the normalized residual stream
+  // (CpuStream::Normalize).
   void Run(int worker, const FeedForward& network, const BoundPart& part, const Activations& input);
 
  private:

@@ -27,10 +27,14 @@ class CpuGateUp {
     PackedMatrix up;
     std::span<const float> gate_bias = {};  // Empty: none.
     std::span<const float> up_bias = {};
-    float gate_cap = 0.0f;  // Soft caps for the two products, as in Experts; 0: none.
+    // Soft caps for the two products; set both, or leave both 0 for none. With them, the result is
+    // cap(gate) * sigmoid(gate) * cap(up), whatever `activation` is.
+    float gate_cap = 0.0f;
     float up_cap = 0.0f;
-    float scale = 1.0f;                     // Multiplies both products.
-    const CpuAdapters* adapters = nullptr;  // LoRA, or null. Slot 0 is for gate, and 1 for up.
+    float scale = 1.0f;  // Multiplies both products.
+    // The LoRA adapters, or null. CpuStep::Shrink must have run for the products {gate, up}, in
+    // this order.
+    const CpuAdapters* adapters = nullptr;
   };
   // A rectangle of the output, which one worker computes.
   struct Task {
@@ -39,10 +43,12 @@ class CpuGateUp {
     uint32_t end;
   };
 
-  // How many blocks of columns a task should have, if `workers` share `blocks` of them.
+  // How many blocks of columns a task should have, if `workers` threads share `blocks` of them, and
+  // the input has `rows` rows.
   static uint32_t BlocksPerTask(uint32_t blocks, uint32_t rows, uint32_t workers);
 
-  // Takes this worker's buffers from `scratch`.
+  // Takes this worker's buffers from `scratch`, for inputs of up to `max_rows` rows. Call it before
+  // Compute.
   void LayOut(uint32_t max_rows, ScratchLayout& scratch);
 
   // Writes the task's rectangle as int8 to output.quantized, and as floats to `floats`

@@ -24,20 +24,23 @@ class CpuHead {
  public:
   // All references must outlive this object.
   CpuHead(const ModelConfig& config, const Weights& weights, CpuStep& step, CpuStream& stream);
+  // Takes the buffers, before the first step (step.h).
   void LayOut(ScratchLayout& scratch);
 
-  // One thread calls this before the workers start.
+  // One thread calls this in each step, after CpuStep::Begin and before the workers start.
   void Plan();
-  // `last` is the model's last sublayer, whose result may still have to be added to the residual
-  // stream. It is null if the stream includes that result already.
+  // Computes the results that the accessors below return. `last` is the model's last sublayer,
+  // whose result may still have to be added to the residual stream. It is null if the stream
+  // includes that result already.
   void Run(int worker, const BoundPart* last);
   // Whether a sequence wants the hidden states of rows that need no logits
-  // (BatchSequence::hidden_out). If so, the step must keep all rows, and every worker calls
-  // ReportOtherRows before Run.
+  // (BatchSequence::hidden_out). If so, pass `keeps_rows` to CpuStep::Begin, and let every worker
+  // call ReportOtherRows before Run. That writes those states; `last` is the model's last sublayer.
   bool ReportsOtherRows(const Batch& batch) const;
   void ReportOtherRows(int worker, const BoundPart& last);
 
   // The results, as ModelRunner describes them. `row` counts only the rows that need logits.
+  // `hidden` REQUIRES that the row's sequence is hidden_only, and the other two that it is not.
   std::span<const float> logits(uint32_t row) const;
   LogitsRow logits_row(uint32_t row) const;
   std::span<const float> hidden(uint32_t row) const;

@@ -32,16 +32,23 @@ class CpuKeyIndex {
  public:
   static constexpr StepPhase kNormPhase = StepPhase::kNorm;  // Profiles count the norm here.
 
-  // All references must outlive this object.
+  // `states` keeps each sequence's unfinished group between steps. All references must outlive this
+  // object.
   CpuKeyIndex(const ModelConfig& config, const KvMemory& kv, CpuStep& step, StateStaging& states);
+  // These take the shared buffers and one worker's own, before the first step (step.h).
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
-  // One thread calls this before the workers start.
+  // One thread calls this in each step, after CpuStep::Begin and before the workers start.
   void Plan();
+  // Stores the index keys, and chooses the groups for the layer's attention, which runs next. It
+  // adds nothing to the residual stream. `index` is the operation of `part`, which has the weights.
+  // `input` is the normalized residual stream (CpuStream::Normalize).
   void Run(int worker, const KeyIndex& index, const BoundPart& part, const Activations& input);
 
-  // The groups that a row sees after the last Run, in order; null if it sees all tokens.
+  // The numbers of the groups that a row sees after the last Run, in order:
+  // Attention::chosen_groups of them, and then its unfinished one. Returns null if the row sees all
+  // tokens.
   const uint32_t* GroupsOf(uint32_t row) const {
     return Chooses(row) ? ListOf(row).data() : nullptr;
   }
@@ -57,6 +64,7 @@ class CpuKeyIndex {
     size_t offset;      // Where the layer's index keys begin in a KV block.
   };
 
+  // The row's own token counts too, and may complete a group.
   uint32_t CompleteGroups(uint32_t row) const {
     return (step_.place(row).position + 1) / kGroupTokens;
   }
@@ -79,9 +87,9 @@ class CpuKeyIndex {
   CpuStep& step_;
   StateStaging& states_;
   const PositionTable positions_;
-  const uint32_t
-      chosen_count_;           // Groups that a row chooses; 0 if the model has no sparse attention.
-  const uint32_t max_groups_;  // In the longest context.
+  // Groups that a row chooses; 0 if the model has no sparse attention.
+  const uint32_t chosen_count_;
+  const uint32_t max_groups_;       // In the longest context.
   const uint32_t rows_at_once_;     // Rows that score and choose at a time.
   std::vector<uint32_t> choosing_;  // The rows that choose.
   float* queries_ = nullptr;        // [rows, heads * dim]

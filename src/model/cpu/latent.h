@@ -24,14 +24,17 @@ class CpuLatent {
  public:
   // Both references must outlive this object. It takes no scratch memory if no layer is latent.
   CpuLatent(const ModelConfig& config, CpuStep& step);
+  // These take the shared buffers and one worker's own, before the first step (step.h).
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
   // Writes the queries [rows, q_width] and the keys [rows, head_dim] for `input`, both before RoPE.
+  // These widths are those of `shape`, the operation of the sublayer `part`, which has the weights.
+  // `input` is the normalized residual stream (CpuStream::Normalize).
   void Project(int worker, const Attention& shape, const BoundPart& part, const Activations& input,
                float* queries, float* keys);
-  // Returns the input of the output projection. `attended` is the result of attention,
-  // [rows, attended_width].
+  // Returns the input of the output projection, which is valid until the next Project. `attended`
+  // is the result of attention, [rows, shape.attended_width()].
   Activations Expand(int worker, const Attention& shape, const BoundPart& part, float* attended);
 
  private:

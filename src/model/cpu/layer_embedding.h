@@ -28,13 +28,16 @@ class CpuLayerEmbedding {
   // All references must outlive this object.
   CpuLayerEmbedding(const ModelConfig& config, const Weights& weights, CpuStep& step,
                     CpuStream& stream);
+  // These take the shared buffers and one worker's own, before the first step (step.h).
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
-  // Does nothing if the model has no such parts. REQUIRES: no layer has run in this step, so the
-  // residual stream still holds the token embeddings.
+  // Does nothing if the model has no such parts. REQUIRES: the residual stream holds the token
+  // embeddings, so CpuStream::EmbedRow has run in this step, and no layer has.
   void Embed(int worker);
-  // Adds the part's result for `input` to the residual stream.
+  // Adds the part's result for `input` to the residual stream. `shape` is the operation of `part`,
+  // which has the weights. `input` is the normalized residual stream (CpuStream::Normalize).
+  // REQUIRES: Embed was called in this step.
   void Run(int worker, const LayerEmbedding& shape, const BoundPart& part,
            const Activations& input);
 

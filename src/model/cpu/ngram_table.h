@@ -29,20 +29,27 @@ namespace kvasir {
 
 class CpuNgramTable {
  public:
-  // `parts` and all references must outlive this object.
+  // `parts` are all parts that this process runs, and `disk` is the table. `states` keeps the last
+  // tokens and the convolution's inputs between steps. `parts` and all references must outlive this
+  // object.
   CpuNgramTable(const ModelConfig& config, std::span<const BoundPart> parts, const DiskTable& disk,
                 CpuStep& step, StateStaging& states, CpuStreamMixer& streams);
+  // These take the shared buffers and one worker's own, before the first step (step.h).
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
   // Hashes the n-grams that end at a row (token) of the step, and asks the disk for their entries.
-  // One worker calls this for each row in the step's first phase.
+  // One worker calls this for each row in the step's first phase. It does nothing if the model has
+  // no table.
   void RequestRow(uint32_t row) const;
-  // Adds the part's result to all residual streams. `before` is the preceding part, or null.
+  // Adds the part's result to all residual streams. `table` is the operation of `part`, which has
+  // the weights. `before` is the preceding part, whose result is added to the streams first. It is
+  // null if `part` is the first one. REQUIRES: RequestRow was called for all rows of this step.
   void Run(int worker, const NgramTable& table, const BoundPart& part, const BoundPart* before);
 
  private:
-  // The id of the token `back` positions before the row's; the end token if the text begins later.
+  // The id of the token `back` positions before the row's. Before the beginning of the sequence, it
+  // is NgramTable::end_token.
   uint64_t TokenBefore(uint32_t row, uint32_t back) const;
   std::span<uint64_t> EntriesOf(uint32_t row) const {
     return {entries_ + row * table_->heads.size(), table_->heads.size()};

@@ -19,7 +19,8 @@ class PrefillTimes {
   static constexpr uint32_t kLongTokens = 4096;  // A prefill is long from so many tokens on.
 
   // Adds the times of a step whose longest prefill chunk has `tokens` tokens from position `start`
-  // on.
+  // on. `step` must have the times of that step alone. A chunk that begins before the end of the
+  // previous one counts as a new prompt.
   void Add(uint32_t start, uint32_t tokens, const StepProfile& step) {
     if (start < prompt_.end) prompt_ = {};  // Another prompt has begun.
     const StepProfile::Ticks& attention = step.phases[static_cast<size_t>(StepPhase::kAttention)];

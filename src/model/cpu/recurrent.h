@@ -32,14 +32,17 @@ class CpuRecurrent {
  public:
   static constexpr StepPhase kNormPhase = StepPhase::kNorm;  // Profiles count the part's norm here.
 
-  // `staging`, `step` and `stream` must outlive this object.
+  // `parts` are all parts that this process runs. `staging`, `step` and `stream` must outlive this
+  // object.
   CpuRecurrent(const ModelConfig& config, std::span<const BoundPart> parts, StateStaging& staging,
                CpuStep& step, CpuStream& stream);
+  // Takes the buffers, before the first step (step.h).
   void LayOut(ScratchLayout& scratch);
 
   // Updates the sequences' states with the rows of `input`, and adds the part's result to the
   // residual stream. If the part is the last one with KV or a state, it may first drop the rows
-  // without logits (CpuStep::drops_rows).
+  // without logits (CpuStep::drops_rows). The second argument is the operation of `part`, which has
+  // the weights. `input` is the normalized residual stream (CpuStream::Normalize).
   void Run(int worker, const DeltaRule& rule, const BoundPart& part, const Activations& input);
   void Run(int worker, const Mamba2& mamba, const BoundPart& part, const Activations& input);
   void Run(int worker, const ShortConvolution& convolution, const BoundPart& part,

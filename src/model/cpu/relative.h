@@ -29,7 +29,9 @@ class CpuRelative {
     float* k;
     float* v;
     float* gates;
-    const float* growth;   // The first row's factor of QueryGrowth; null if the model has none.
+    // The factor by which queries grow with the position (QueryGrowth), for the first row. It is
+    // null if the model has none.
+    const float* growth;
     size_t growth_stride;  // Floats from one row's factor to the next.
   };
   // Storage for the pointers that AddBiasAndSinks gives to a tile, by the tile's row.
@@ -38,21 +40,27 @@ class CpuRelative {
     std::array<const float*, kMaxAttentionRows> sinks;
   };
 
+  // `parts` are all sublayers that this process runs. `states` keeps the convolutions' inputs
+  // between steps. `mixer` has the inputs for keys and values if RelativeShape::own_inputs is set.
   // All arguments must outlive this object.
   CpuRelative(const ModelConfig& config, std::span<const BoundPart> parts, StateStaging& states,
               const CpuDepthMixer& mixer, CpuStep& step);
+  // Takes the buffers, before the first step (step.h).
   void LayOut(ScratchLayout& scratch);
 
-  // Fills q, k, v and the gates. It returns while other workers may still save the convolutions'
-  // inputs. So a barrier must follow before the sublayer writes its result, which uses the same
-  // memory.
+  // Fills q, k, v and the gates of `operands` from `input`, the normalized residual stream. `shape`
+  // is the operation of the sublayer `part`, which has the weights. Project returns while other
+  // workers may still save the convolutions' inputs. So a barrier must follow before the sublayer
+  // writes its result, which uses the same memory.
   void Project(int worker, const Attention& shape, const BoundPart& part, const Activations& input,
                const Operands& operands);
   // Points `tile`, the attention kernel's input, to the distance bias and the attention sinks of
-  // its rows, from `first_head` on. `rows` has their numbers in the step. `storage` must outlive
-  // the tile.
+  // its rows, from the query head `first_head` on. `rows` [tile.row_count] has their numbers in the
+  // step. `storage` must outlive the tile. REQUIRES: the last Project was for `part`.
   void AddBiasAndSinks(const BoundPart& part, const uint32_t* rows, uint32_t first_head,
                        TileRows& storage, AttentionTile& tile) const;
+  // [shape.head_count] The row's attention sinks from the last Project. A sink is a further score
+  // in a head's softmax that belongs to no token.
   const float* SinksOf(const Attention& shape, uint32_t row) const {
     return RowOf(sinks_, row, shape.head_count);
   }

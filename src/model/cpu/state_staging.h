@@ -12,8 +12,12 @@
 // step's rows. So a row's result follows from the tokens alone, however they were cut into steps,
 // and a rejected draft token needs no rollback.
 //
-// Thread: for each part, a barrier must separate writing the inputs, ConvolveRow, Scan and Keep.
-// Within each of them, any worker may take any strip, or any slice of a row.
+// Other parts that need the inputs of earlier tokens (blend.h, key_index.h, ngram_table.h) keep
+// them here too. They write the records, and call InputAt and Keep, but not Scan.
+//
+// Thread: a part first writes its inputs to the records, and then calls ConvolveRow, Scan and Keep
+// in this order, with a barrier before each. Within each of them, any worker may take any strip, or
+// any slice of a row.
 #ifndef KVASIR_MODEL_CPU_STATE_STAGING_H_
 #define KVASIR_MODEL_CPU_STATE_STAGING_H_
 
@@ -51,15 +55,18 @@ class StateStaging {
     float* out;          // [rows][heads.width()]
   };
 
-  // `parts`, `memory` and `step` must outlive this object.
+  // `parts` are all parts that this process runs. `memory` has the saved states and the sequences'
+  // records. All arguments must outlive this object.
   StateStaging(std::span<const BoundPart> parts, const KvMemory& memory, CpuStep& step);
+  // These take the shared buffers and one worker's own, before the first step (step.h).
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
-  // One thread calls this before the workers start.
+  // One thread calls this in each step, after CpuStep::Begin and before the workers start.
   void Plan();
 
-  // A part without a state has an empty shape.
+  // A part without a state has an empty shape. REQUIRES: `part` is an element of the constructor's
+  // `parts`, not a copy of one.
   const Place& PlaceOf(const BoundPart& part) const {
     return places_[static_cast<size_t>(&part - first_part_)];
   }
@@ -69,16 +76,20 @@ class StateStaging {
     return RowOf(records_, row, place.shape.record_floats());
   }
   // The convolution's input at `position`, from the step's records, the sequence's records or its
-  // saved state. REQUIRES: the position is at most taps - 1 before the border of that state.
+  // saved state. Here and in Scan, `sequence` is an index into Batch::sequences. A convolution
+  // reads StateShape::taps tokens, so a state keeps the taps - 1 inputs before its border.
+  // REQUIRES: the position is not earlier than those.
   const float* InputAt(const Place& place, uint32_t sequence, uint32_t position) const;
 
   // Convolves a fraction `slice` of a row's channels, and returns which channels those are. They
   // are cut at multiples of key_dim, so a head of keys at the row's beginning is never divided.
-  // `bias` and `out` have all channels; `bias` may be empty.
+  // `bias` and `out` have all channels; `bias` may be empty. If `silu` is true, SiLU is applied to
+  // the result.
   Slice ConvolveRow(const Place& place, uint32_t row, Slice slice, std::span<const float> bias,
                     bool silu, std::span<float> out) const;
 
-  // The strips of one sequence's state in one part.
+  // The number of strips in one sequence's state in one part. Scan must run for each `strip_index`
+  // below it.
   static uint32_t StripCount(const StateHeads& heads) { return heads.count * StripsOfHead(heads); }
   // Advances one strip through the rows of a sequence, writes its columns of rows.out, and saves it
   // at the borders. REQUIRES: the rows' records have their keys and decays.
@@ -94,7 +105,9 @@ class StateStaging {
   static uint32_t StripsOfHead(const StateHeads& heads) {
     return (heads.dim + kMaxStripCols - 1) / kMaxStripCols;
   }
-  float* StateIn(const Place& place, BlockId slot) const;  // Null for kNoBlock.
+  // The part's share of the saved state in `slot`; null for kNoBlock.
+  float* StateIn(const Place& place, BlockId slot) const;
+  // The record that the sequence keeps for `position`, which is after its last border.
   float* NewestRecord(const Place& place, const StateView& view, uint32_t position) const;
 
   const BoundPart* first_part_;

@@ -5,8 +5,14 @@
 // or panels (16 outputs of a matrix). A task is a range of units that a worker takes at once.
 //
 // The classes of the CPU's forward pass (stream.h, attention.h, feed_forward.h, head.h) all work on
-// one CpuStep. Thread: one thread calls Begin and End. Between them every running worker calls the
-// methods that take its number, all in the same order.
+// one CpuStep. CpuModelRunner calls their methods in this order, though not every class has all:
+//   1. LayOut takes the buffers that all workers share, and LayOutWorker those of one worker. This
+//      happens before the first step, and twice (model/scratch_layout.h).
+//   2. In each step, Plan runs on one thread after Begin.
+//   3. All running workers call Run for each sublayer ("part") of the model, in the model's order.
+//
+// Thread: one thread calls Begin and End. Between them every running worker calls the methods that
+// take its number `worker`, all in the same order. The numbers are below running_count.
 #ifndef KVASIR_MODEL_CPU_STEP_H_
 #define KVASIR_MODEL_CPU_STEP_H_
 
@@ -29,12 +35,13 @@
 
 namespace kvasir {
 
+// Returns a row of the array `base` [rows, width].
 inline float* RowOf(float* base, uint32_t row, uint32_t width) {
   return base + static_cast<size_t>(row) * width;
 }
 
-// For R8 weights, which multiply rotated activations: fills a share of one row of x.rotated from
-// x.values.
+// Weights of the type R8 multiply activations that are rotated and then quantized. This fills the
+// fraction `share` of one row of x.rotated from x.values.
 void RotateSlice(const Activations& x, uint32_t row, Slice share);
 
 class CpuStep {
@@ -42,16 +49,16 @@ class CpuStep {
   // The token that a row stands for.
   struct RowPlace {
     uint32_t sequence;  // An index into Batch::sequences.
-    uint32_t position;
+    uint32_t position;  // The token's position in its sequence.
     bool needs_logits;
     uint32_t batch_row;  // The row's number before KeepLogitsRows.
   };
   // One matrix multiplication: out = input * matrix + bias.
   struct Product {
     const PackedMatrix* matrix;
-    float* out;
-    uint32_t out_stride;
-    Store store = Store::kAssign;
+    float* out;                          // [rows, matrix->rows]
+    uint32_t out_stride;                 // Floats from one row of `out` to the next.
+    Store store = Store::kAssign;        // Whether the result replaces `out` or is added to it.
     std::span<const float> bias = {};    // [matrix->rows] Added to each row of `out`; empty: none.
     const Activations* input = nullptr;  // If set, replaces Multiply's input, and has its shape.
   };
@@ -60,13 +67,14 @@ class CpuStep {
   // than a barrier. Measured on two cores.
   static constexpr uint32_t kRedundantRows = 8;
   // A NUMA node with more workers than this gets smaller tasks in decode. Its cores often differ in
-  // speed, and so many of them use the memory's bandwidth even with short sequential reads.
+  // speed, and together they use all of the memory's bandwidth even with short sequential reads.
   static constexpr uint32_t kSmallNodeWorkers = 8;
 
+  // `team` must outlive this object.
   CpuStep(const StepLimits& limits, WorkerTeam& team);
 
-  // `batch` must stay valid until End, which returns the step's counters. `keeps_rows` takes the
-  // rows that need no logits through all layers too (see drops_rows).
+  // `batch` must stay valid until End, which returns the step's counters. If `keeps_rows` is true,
+  // the rows that need no logits go through all layers too (see drops_rows).
   void Begin(const Batch& batch, bool keeps_rows);
   StepCounters End();
   StepCounters Counted() const;  // So far. REQUIRES: no worker is computing.
@@ -92,7 +100,7 @@ class CpuStep {
   std::span<const float> image_row(uint32_t row) const {
     return ImageRowAt(sequence(row).images, places_[row].position);
   }
-  // The most floats that image_row has for any row.
+  // The most floats that image_row has for any row; 0 in a step without images.
   size_t image_row_floats() const { return image_row_floats_; }
   // The rows that need logits, in order.
   std::span<const uint32_t> logits_sources() const { return {sources_.data(), logits_rows_}; }
@@ -117,15 +125,16 @@ class CpuStep {
   uint32_t TaskCount(StepPhase phase) const;
 
   // A phase over [0, units). Workers take tasks of `units_per_task` until none is left, and call
-  // body(begin, end) for each.
+  // body(begin, end) for each. `phase` only says where the profile and TaskCount count the work.
   template <typename Body>
   void Share(int worker, StepPhase phase, uint32_t units, uint32_t units_per_task, Body&& body) {
     team_.Claim(units, units_per_task, CountingTasks(worker, phase, body));
     EndPhase(worker, phase);
   }
-  // The same with work stealing: each of `workers` begins with a contiguous range of tasks, and
-  // then helps the others. In phases that read weights, `workers` are those of the caller's NUMA
-  // node, and the units are that node's slice of the matrices.
+  // The same with work stealing: each of `workers`, a range of worker numbers, begins with a
+  // contiguous range of tasks, and then helps the others. In phases that read weights, `workers`
+  // are those of the caller's NUMA node (WorkerTeam::NodeOf), and the units are that node's slice
+  // of the matrices.
   template <typename Body>
   void ShareAmong(Slice workers, int worker, StepPhase phase, uint32_t units,
                   uint32_t units_per_task, Body&& body) {
@@ -135,8 +144,9 @@ class CpuStep {
                      units, units_per_task, CountingTasks(worker, phase, body));
     EndPhase(worker, phase);
   }
-  // A phase over rows. Neighbouring rows of quantized activations share cache lines, so a task has
-  // several rows, but few enough that a fast worker can take over from a slow one.
+  // A phase that calls body(begin, end) for ranges of [0, rows). Neighbouring rows of quantized
+  // activations share cache lines, so a task has several rows, but few enough that a fast worker
+  // can take over from a slow one.
   template <typename Body>
   void ShareRows(int worker, StepPhase phase, uint32_t rows, Body&& body) {
     constexpr uint32_t kTasksPerWorker = 2;
@@ -150,6 +160,7 @@ class CpuStep {
   void ShareRowSlices(int worker, StepPhase phase, Body&& body) {
     ShareRowSlices(worker, phase, rows_, body);
   }
+  // The same for the rows [0, rows). REQUIRES: rows > 0.
   template <typename Body>
   void ShareRowSlices(int worker, StepPhase phase, uint32_t rows, Body&& body) {
     constexpr uint32_t kMaxSlices = 16;
@@ -163,21 +174,23 @@ class CpuStep {
   // A phase that computes several products of the same input, with their LoRA updates.
   void Multiply(int worker, StepPhase phase, const Activations& input,
                 std::span<const Product> products);
-  // The phase before Multiply's, which applies the first LoRA factor (CpuAdapters::Shrink). Product
-  // i uses the adapters' slot i. Returns null, without a phase, if no adapter changes these
-  // products.
+  // The phase that applies the first LoRA factor (CpuAdapters::Shrink). Multiply runs it itself.
+  // Product i uses the adapters' slot i. Returns the adapters that must add their updates to these
+  // products. Returns null, without a phase, if no adapter changes them.
   const CpuAdapters* Shrink(int worker, StepPhase phase, const Activations& input,
                             std::span<const Product> products);
-  // For callers that run such a phase themselves. `node` is the workers of a NUMA node, which
-  // compute a slice of each matrix. The panels of these slices are numbered through all products,
-  // from 0 to PanelCount. MultiplyPanels computes the panels [begin, end) for one block of the
-  // input's rows, and returns the bytes of their weights.
+  // These two are for callers that divide the work of Multiply themselves. `node` is the workers of
+  // a NUMA node, which compute a slice of each matrix. The panels of these slices are numbered
+  // through all products, from 0 to PanelCount. MultiplyPanels computes the panels [begin, end) for
+  // one block of the input's rows (RowBlocks in matmul.h), and returns the bytes of their weights.
+  // `adapters` is the result of Shrink; with null, no LoRA updates are added.
   static uint32_t PanelCount(Slice node, std::span<const Product> products);
   static size_t MultiplyPanels(Slice node, const Activations& input,
                                std::span<const Product> products, uint32_t row_block,
                                uint32_t begin, uint32_t end, const CpuAdapters* adapters = nullptr);
 
-  // Both add the phase's time to the profile. EndPhase also waits at the barrier.
+  // Both add the phase's time to the profile. EndPhase also waits at the barrier. The methods above
+  // that run a phase call it themselves.
   void EndWork(int worker, StepPhase phase) {
     if (worker == 0 && profile_ != nullptr) Mark(phase, /*waited=*/false);
   }

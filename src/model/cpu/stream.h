@@ -4,7 +4,7 @@
 // In most models, a part's last matrix multiplication adds straight to x. Some models first
 // normalize or scale the result. It is then kept in a buffer, the branch, and the next part's
 // Normalize adds it, which saves a barrier. That is why several methods take `before`, the
-// preceding part.
+// preceding part. It is null for the first part that this process runs in a step.
 //
 // In a step with few rows, every worker normalizes all rows itself (CpuStep::redundant). If that
 // includes adding a branch, each worker has its own copy of x.
@@ -31,27 +31,32 @@ class CpuStream {
  public:
   // All references must outlive the stream.
   CpuStream(const ModelConfig& config, const Weights& weights, CpuStep& step);
+  // These take the shared buffers and one worker's own, before the first step (step.h).
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
-  // These set x to the token embeddings. Every worker calls EmbedOwnRows, for its own copy of x if
-  // it has one. One worker calls EmbedRow for each row.
+  // These set x to the token embeddings, and a step needs both before its first part. Every worker
+  // calls EmbedOwnRows, for its own copy of x if it has one. One worker calls EmbedRow for each
+  // row. A barrier must follow.
   void EmbedOwnRows(int worker);
   void EmbedRow(int worker, uint32_t row);
   // For a process that runs later layers: from now on, x begins as `rows` [rows, streams, d_model]
   // instead of the embeddings. An empty span, which is the default, returns to the embeddings.
   void set_input(std::span<const float> rows) { input_ = rows; }
-  // The initial value of one of several residual streams. REQUIRES: no part has run in this step.
+  // In a model with several residual streams (stream_mixer.h), returns the initial value of the one
+  // with the number `stream`. REQUIRES: no part has run in this step.
   std::span<const float> StartOf(uint32_t row, uint32_t stream) const;
-  // The last phase if later layers run elsewhere: copies x to `out`, with the result of `last` added.
-  // `out` has all rows of the step, or else only those that need logits.
+  // The last phase if this process has only some layers: copies x to `out` [rows, d_model], with
+  // the result of its last part `last` added. The size of `out` says whether it gets all rows of
+  // the step, or only those that need logits.
   void CopyOut(int worker, const BoundPart& last, std::span<float> out);
-  // After a layer: adds the further image embeddings that some vision models have for it
-  // (DeepStack).
+  // Call it after the last part of each layer. It adds the further image embeddings that some
+  // vision models have for `layer` (DeepStack), and does nothing if there are none.
   void AddImageRows(int worker, uint32_t layer);
 
-  // Returns norm(x) of all rows, which is a part's input. `before` is null for the first part.
-  // `norm` has the weights of the RMSNorm; if it is empty, x is returned without a norm.
+  // Adds the branch of `before` to x, if there is one, and returns norm(x) of all rows, which is a
+  // part's input. `norm` has the weights of the RMSNorm; if it is empty, x is returned without a
+  // norm. The next call overwrites the result.
   Activations Normalize(int worker, StepPhase phase, const BoundPart* before,
                         std::span<const float> norm);
   // Ends a part whose result is input * matrix + bias: adds that to x, or keeps it as the branch.
@@ -59,18 +64,21 @@ class CpuStream {
   // first.
   void AddProduct(int worker, StepPhase phase, const PackedMatrix& matrix, const Activations& input,
                   std::span<const float> bias = {});
-  // The same for a part that computes its result itself: takes some columns of it for one row.
+  // The same for a part that computes its result itself: `values` are the result's columns from
+  // `first_col` on, for one row. The part must pass each column of each row once.
   void Join(uint32_t row, uint32_t first_col, std::span<const float> values);
 
-  // Normalize in three steps, for callers that need only some rows. NormalizeRow returns the
-  // worker's own buffer, which its next call overwrites. SetNormed quantizes `values` as one of
-  // `rows` rows, and Normed returns those rows.
+  // These are Normalize in three steps, for callers that need only some rows. NormalizeRow returns
+  // the worker's own buffer, which its next call overwrites. Each call adds the branch of `before`
+  // again, so pass null for a row that has it already. SetNormed quantizes `values` as the row
+  // `row` of a matrix with `rows` rows, and Normed returns that matrix. If CpuStep::redundant, each
+  // worker has its own matrix and must fill all of it.
   std::span<float> NormalizeRow(int worker, uint32_t row, const BoundPart* before,
                                 std::span<const float> norm);
   void SetNormed(int worker, uint32_t row, uint32_t rows, std::span<const float> values);
   Activations Normed(int worker, uint32_t rows) const;
 
-  // Whether some part has R8 weights, which multiply a rotated form of their input.
+  // Whether some part has weights of the type R8, which multiply a rotated form of their input.
   bool rotates() const { return rotates_; }
 
   // For models in which a mixer (stream_mixer.h, depth_mixer.h) makes x. The mixer reads the last
@@ -80,14 +88,15 @@ class CpuStream {
     return {RowOf(branch_, row, width_), width_};
   }
 
-  // Makes `rows` [rows, d_model] the buffer for the parts' results. REQUIRES: LayOut was called.
+  // Makes `rows` [rows, d_model] the branch, to which the parts write their results. Call it after
+  // each LayOut, which would undo it.
   void set_results(float* rows) { branch_ = rows; }
 
   // Moves the rows of x that need logits to the front, before CpuStep::KeepLogitsRows.
   void MoveLogitsRows() const { step_.MoveLogitsRows(x_, width_); }
 
  private:
-  // The three forms of Activations.
+  // The three forms of Activations: floats, int8 blocks, and rotated int8 for R8 weights.
   struct NormedRows {
     float* values = nullptr;
     std::byte* quantized = nullptr;

@@ -28,14 +28,18 @@ class CpuStreamMixer {
  public:
   // `step` and `stream` must outlive this object.
   CpuStreamMixer(const ModelConfig& config, CpuStep& step, CpuStream& stream);
+  // These take the shared buffers and one worker's own, before the first step (step.h).
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
-  // Writes the next part's input to CpuStream::x. `before` is the preceding part, or null.
+  // Writes the next part's input to CpuStream::x. `mixer` is the operation of `part`, which has the
+  // weights. `before` is the preceding part, whose result is added to the streams first. It is null
+  // for the first part that this process runs in a step.
   void Run(int worker, const StreamMixer& mixer, const BoundPart& part, const BoundPart* before);
-  // The last phase if later layers run in another process: copies all streams to `out`, with the
-  // result of `last` added.
+  // The last phase if later layers run in another process: copies all streams to `out` [rows,
+  // streams, d_model]. The result of `last`, this process's last part, is added first.
   void CopyOut(int worker, const BoundPart& last, std::span<float> out);
+  // False for a model with a single residual stream, which only CpuStream keeps.
   bool has_streams() const { return count_ != 0; }
 
   // A phase that calls body(row, stream) for every stream of every row (token).
@@ -46,8 +50,9 @@ class CpuStreamMixer {
     });
   }
   // Adds the result of the preceding part `before` to a stream, and returns the stream. If `before`
-  // is null, the stream gets its initial value. A part calls this once for each stream before
-  // reading it.
+  // is null, the stream gets its initial value (CpuStream::StartOf). An n-gram table adds its
+  // result itself, so nothing is added after one. A part calls this exactly once for each stream of
+  // each row, and may then use StreamOf.
   std::span<float> AddLastResult(uint32_t row, uint32_t stream, const BoundPart* before) const;
   std::span<float> StreamOf(uint32_t row, uint32_t stream) const {
     return {RowOf(streams_, SlotOf(row, stream), width_), width_};
@@ -60,8 +65,8 @@ class CpuStreamMixer {
 
   // The scalars of one stream of one row.
   struct alignas(64) StreamNumbers {
-    float weight;  // The factor with which the next part's result is added to the stream.
-    float inverse_rms;
+    float weight;       // The factor with which the next part's result is added to the stream.
+    float inverse_rms;  // 1 / the stream's root mean square, for its norm.
     float joins[StreamMixer::kMaxStreams];  // This stream's terms in the weights of all streams.
   };
   struct WorkerBuffers {
