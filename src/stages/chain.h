@@ -5,6 +5,10 @@
 // thread for each stage relays them to the next stage. Every stage gets the commands in the order
 // of the calls, even though a step's rows reach a late stage much later.
 //
+// The server first asks each stage with Hello, then calls Assign, and then asks each with Allocate
+// (messages.h). Steps and reads may follow. A parameter `stage` is an index below size(); the
+// server itself has none.
+//
 // The first fault of any stage ends all connections for good. There is no reconnecting, because a
 // new stage would lack the KV of blocks that the server counts as cached. After a fault no call
 // waits, and unfinished reads stay unfinished.
@@ -35,8 +39,9 @@ class PrometheusText;
 
 class StageChain {
  public:
-  // Connects to all stages. Waits for those that do not listen yet or still serve another server,
-  // and logs that. All errors of this class name the stage.
+  // Connects to the stages at `addresses`, which are in the order of their layers, with the
+  // credentials in `login`. Waits without a time limit for those that do not listen yet or still
+  // serve another server, and logs that. All errors of this class name the stage.
   static StatusOr<std::unique_ptr<StageChain>> Connect(std::span<const std::string> addresses,
                                                        const ControlLogin& login);
   // A chain with room for so many stages. REQUIRES: Add is called for each before any command.
@@ -47,11 +52,11 @@ class StageChain {
   size_t size() const { return stages_.size(); }
   std::string NameOf(size_t stage) const { return "stage " + stages_[stage].address; }
   bool has_failed() const { return has_failed_.load(); }
-  Status failure() const;
+  Status failure() const;  // The first fault; OK while there is none.
 
-  // For commands without an answer.
+  // Queues a command that has no answer. Waits while the stage's queue is full.
   void Send(size_t stage, stages::Packet packet) { stages_[stage].link->Send(std::move(packet)); }
-  // Sends Hello or Allocate, and waits for the answer.
+  // Sends Hello or Allocate, and waits for the answer. `Answer` is Offer or Ready, respectively.
   template <typename Answer>
   StatusOr<Answer> Ask(size_t stage, stages::Message question) {
     KV_ASSIGN_OR_RETURN(stages::Message answer, Exchange(stage, std::move(question)));
@@ -60,7 +65,7 @@ class StageChain {
   }
   // Tells each stage to load its layers. ranges[0] is the server's, so stage i gets ranges[i + 1].
   void Assign(std::span<const LayerRange> ranges);
-  std::vector<LayerRange> ranges() const;
+  std::vector<LayerRange> ranges() const;  // As given to Assign; empty before that.
 
   // A step on its way through the stages.
   struct StepState {
@@ -71,19 +76,25 @@ class StageChain {
     std::string result = {};  // The last stage's rows, once it has ended the step.
   };
   // Queues the step at every stage, and sends `rows`, the output of the server's layers, to the
-  // first.
+  // first. `result_bytes` is the size of the rows that the last stage must return, and is 0 if the
+  // step needs no logits. `server_us` is the time that the server's layers took.
   void StartStep(const stages::Step& step, std::string rows, size_t result_bytes, TimeUs server_us);
   size_t steps_in_flight() const;
-  // Returns when at most so many steps are in flight.
+  // Returns when at most `max_count` steps are in flight, or the chain has failed. A step is in
+  // flight from StartStep until the last stage has ended it.
   void AwaitSteps(size_t max_count);
-  // Returns the latest step whose last stage has returned rows. They are empty if there is none.
+  // Returns the latest step whose last stage has returned rows, and forgets it. Its `result` is
+  // empty if there is none. It does not wait, so call AwaitSteps first. A later step with rows
+  // replaces one that was not taken.
   StepState TakeResult();
-  // The time that all stages together took for recent steps, divided by the server's time.
+  // The time that all stages together took for recent steps, divided by the server's time. Until a
+  // step has ended it is the number of stages, because the ranges were chosen to take equally long.
   double stages_to_server_time_ratio() const;
 
-  // Asks a stage for its layers' slice of a KV block. `to` must stay valid until the read has
-  // ended, or the chain has failed. The caller numbers its reads, to follow them with OldestRead.
-  // REQUIRES: `number` is at least that of the call before.
+  // Asks a stage for its layers' slice of a KV block. `to` must have exactly the slice's size
+  // (KvSlicer), and stay valid until the read has ended or the chain has failed. The caller numbers
+  // its reads, to follow them with OldestRead. REQUIRES: `number` is at least that of the call
+  // before.
   void StartRead(size_t stage, stages::Read read, std::span<std::byte> to, uint64_t number);
   // The lowest number among the reads that have not ended; nullopt if all have.
   std::optional<uint64_t> OldestRead() const;

@@ -3,8 +3,8 @@
 //
 // Packets leave in the order in which they were queued, on a thread of the link, each with a
 // checksum. An idle link sends a heartbeat (Alive), so a peer that computes a long step is not
-// taken for dead. The link ends if Receive or Send waits for kStageSilence without hearing from the
-// peer.
+// taken for dead. The link ends if Receive or Send waits for kStageSilence (cluster/stage_stream.h)
+// without hearing from the peer.
 // Thread: one thread calls Receive; any may call the other methods.
 #ifndef KVASIR_STAGES_LINK_H_
 #define KVASIR_STAGES_LINK_H_
@@ -34,12 +34,14 @@ class StageLink {
 
   // Queues a packet. Waits while the queue is full. Does nothing once the link has ended.
   void Send(stages::Packet packet);
-  // Reserves a message's place in the queue. Later packets wait until it has its payload.
+  // Reserves a message's place in the queue, so that later commands cannot overtake a step whose
+  // activations are still being computed. Later packets stay queued until SupplyPayload has given
+  // the message its payload. Never waits.
   void QueueWithoutPayload(const stages::Message& message);
-  // Gives the oldest such message its payload. Never waits.
+  // Gives the oldest such message its payload, or does nothing if there is none. Never waits.
   void SupplyPayload(std::string payload);
 
-  // The next packet other than Alive. An error says why the link has ended.
+  // Waits for the next packet other than Alive. An error says why the link has ended.
   StatusOr<stages::Packet> Receive();
   // Ends the link, and drops what is queued.
   void Close();

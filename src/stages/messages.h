@@ -36,15 +36,15 @@ struct Refusal {
 };
 
 struct Hello {
-  uint32_t context_tokens = 0;  // The context length to pass to ReadModelConfig.
+  uint32_t context_tokens = 0;  // As in ReadModelConfig; 0 means the file's own context length.
   uint8_t wants_speed = 0;      // 1 if the stage should measure its speed, else 0.
   std::string commit = {};  // The revision of the server's model; empty if it is not from a hub.
 };
 // What a stage has, so that the server can choose its layers.
 struct Offer {
-  std::string outline_hash;  // OutlineHashOf the stage's model, which must equal the server's.
-  uint64_t available_bytes = 0;
-  double speed = 0;  // The result of MeasureSpeed, or 1 if the server did not want it.
+  std::string outline_hash;      // OutlineHashOf the stage's model, which must equal the server's.
+  uint64_t available_bytes = 0;  // The memory that the stage may use.
+  double speed = 0;              // The result of MeasureSpeed, or 1 if the server did not want it.
 };
 
 // Makes the stage load the weights of these layers. It has no answer, so that all machines load at
@@ -57,10 +57,10 @@ struct Load {
 // recurrent states as the server's cache, so their numbers mean the same everywhere.
 struct Allocate {
   std::string kv_types;                // As ParseKvTypes reads them.
-  std::vector<uint32_t> block_counts;  // By KV group.
-  uint32_t state_count = 0;
-  uint32_t sequence_ids = 0;  // The ids of sequences are below it.
-  uint32_t max_rows = 0;      // These three are as in StepLimits.
+  std::vector<uint32_t> block_counts;  // By KV group: the layers that share a block table.
+  uint32_t state_count = 0;            // Slots for recurrent states; 0 if the model has none.
+  uint32_t sequence_ids = 0;           // The ids of sequences are below it.
+  uint32_t max_rows = 0;               // These three are as in StepLimits.
   uint32_t max_sequences = 0;
   uint32_t max_logits_rows = 0;
 };
@@ -97,10 +97,10 @@ struct Step {
   std::vector<Sequence> sequences;
 };
 struct StepResult {
-  uint64_t computed_us = 0;
+  uint64_t computed_us = 0;  // The time that the stage's layers took.
 };
 
-// Copies within the stage's own KV memory.
+// Makes the stage copy within its own KV memory. It has no answer.
 struct Copy {
   std::vector<KvCopy> copies;
 };
@@ -109,6 +109,7 @@ struct Copy {
 // of one stage have a contiguous slice of each of these sections.
 enum class Section : uint8_t { kKv, kIndexKeys };
 inline constexpr Section kSections[] = {Section::kKv, Section::kIndexKeys};
+// Names a stage's slice of one section of one block.
 struct SliceId {
   uint32_t group = 0;  // A KV group, or KvLayout::state_group().
   // Recurrent states are read and written in pieces of a block's size. In their group, this number
@@ -116,7 +117,8 @@ struct SliceId {
   BlockId block{};
   Section section = Section::kKv;
 };
-// ReadResult and Write have the stage's slice as their payload.
+// Read asks for a slice, and Write overwrites one. ReadResult and Write have the slice's bytes as
+// their payload.
 struct Read {
   SliceId slice;
 };
@@ -128,11 +130,13 @@ struct Write {
 using Message = std::variant<Alive, Refusal, Hello, Offer, Load, Allocate, Ready, Step, StepResult,
                              Copy, Read, ReadResult, Write>;
 
+// A message with its payload, which is empty except in Step, StepResult, ReadResult and Write.
 struct Packet {
   Message message;
   std::string payload = {};
 };
 
+// The bytes of a message, without a payload.
 std::string Encode(const Message& message);
 // nullopt unless `bytes` are exactly one message. Its values are not checked.
 std::optional<Message> Decode(std::string_view bytes);

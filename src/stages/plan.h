@@ -3,6 +3,9 @@
 //
 // Each machine's memory is planned for its range as that of a single server (PlanMemory). All
 // machines hold a slice of every block, so the cache is the largest one that fits on all of them.
+//
+// Call SurveyStages once, then PlanStages, and then StageChain::Assign with the plan's ranges.
+// PlanStages sends nothing, so it may be tried again with other needs.
 // Thread: one at a time.
 #ifndef KVASIR_STAGES_PLAN_H_
 #define KVASIR_STAGES_PLAN_H_
@@ -30,7 +33,7 @@ struct StagedPlan {
 // The input of the plan: what the layers need, and what the machines have.
 struct StageSurvey {
   ModelConfig config;
-  std::vector<LayerNeeds> layers;
+  std::vector<LayerNeeds> layers;  // One entry for each layer of the model.
   // These three have an entry for the server, and then one for each stage.
   std::vector<uint32_t> layer_counts;     // From --stage-layers; empty if the plan chooses them.
   std::vector<std::string> names;         // For messages.
@@ -38,15 +41,17 @@ struct StageSurvey {
 };
 
 // Asks the stages for their memory and speed. `commit` is the model's revision on a hub, or empty.
-// An error names the machine that has another model.
+// `layer_counts` has the number of layers for the server and then for each stage, or is empty if
+// the plan should choose them. An error names the machine that has another model.
 // REQUIRES: options.team is set, and options.loading can read `file`.
 StatusOr<StageSurvey> SurveyStages(StageChain& chain, const GgufFile& file,
                                    const std::string& commit, const LoadedModelOptions& options,
                                    std::span<const uint32_t> layer_counts);
 
-// `needs` are those of the whole model on one machine, and `room` is the server's memory. The
-// server gets at least the first `image_layer_count` layers, because image embeddings are added
-// after them. An error names the machine that has too little memory.
+// `needs` are those of the whole model on one machine, and `room` is the server's memory. Some
+// vision models add image embeddings after each of their first `image_layer_count` layers; it is 0
+// for other models. Only the server has those embeddings, so it gets at least these layers. An
+// error names the machine that has too little memory.
 StatusOr<StagedPlan> PlanStages(const StageSurvey& survey, const MemoryNeeds& needs,
                                 const MemoryRoom& room, uint32_t image_layer_count);
 

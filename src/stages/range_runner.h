@@ -19,12 +19,13 @@
 
 namespace kvasir {
 
-// Finds the bytes of some layers in a block of the whole model, as the stores keep it.
+// Finds the bytes of some layers in a block of the whole model. That is the form in which the KV
+// stores (src/store) keep a block.
 class KvSlicer {
  public:
   struct Slice {
     size_t offset = 0;      // In the whole block.
-    size_t bytes = 0;       // May be 0.
+    size_t bytes = 0;       // 0 if these layers have nothing in that section of the block.
     size_t own_offset = 0;  // In the smaller block, or recurrent state, that has only these layers.
   };
 
@@ -43,8 +44,10 @@ class KvSlicer {
 
 class RangeRunner {
  public:
-  // The layers are those of `weights`. It and `team` must outlive the runner. kResourceExhausted if
-  // the memory cannot be had. REQUIRES: `whole` is valid, and `sizes` has a count for each group.
+  // The layers are those of `weights`. It and `team` must outlive the runner. `sizes` says how many
+  // blocks and states to allocate, and how large a step may be; its kv_types are not read. Fails
+  // with kResourceExhausted if the memory cannot be had. REQUIRES: `whole` passes
+  // KvLayout::Validate, and sizes.block_counts has an entry for each of its groups.
   static StatusOr<std::unique_ptr<RangeRunner>> Create(const ModelConfig& config,
                                                        const Weights& weights,
                                                        const KvLayout& whole,
@@ -55,9 +58,12 @@ class RangeRunner {
                                      const KvLayout& whole, const stages::Allocate& sizes,
                                      WorkerTeam& team);
 
+  // Steps run through its RunLayers and RunHead.
   CpuModelRunner& cpu() const { return *cpu_; }
+  // Carries out the whole model's `copies` on this range's slices.
   void CopyKv(std::span<const KvCopy> copies);
-  // This range's slice of a block, in its KV memory.
+  // This range's slice of a block, in its KV memory. It is empty if the range has nothing there.
+  // REQUIRES: the block exists.
   std::span<std::byte> SliceOf(const stages::SliceId& id) const;
 
  private:
@@ -69,9 +75,10 @@ class RangeRunner {
   std::vector<KvCopy> own_copies_;  // CopyKv's buffer for the copies that concern these layers.
 };
 
-// Measures the tokens/s with which `team` prefills the first layer that a stage can have. It loads
-// that layer for a moment. Only the ratios between machines mean something. If the model has no
-// further layer, there are no ranges to choose, and it returns 1 without measuring.
+// Measures the tokens/s with which `team` prefills the first layer that a stage can have
+// (MinServerLayersOf). It loads that layer for a moment with the options `loading`. Only the ratios
+// between machines mean something. If the model has no further layer, there are no ranges to
+// choose, and it returns 1 without measuring.
 StatusOr<double> MeasureSpeed(const GgufFile& file, const ModelConfig& config,
                               WeightsLoadOptions loading, WorkerTeam& team);
 

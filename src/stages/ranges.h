@@ -20,8 +20,9 @@ namespace kvasir {
 struct LayerNeeds {
   double work = 0;  // Multiply-accumulates for one token of a prefill.
   uint64_t weight_bytes = 0;
-  // The KV memory is divided into pools: one for each KV group, and two more for the states and the
-  // newest inputs of recurrent layers. This is the fraction of each pool that these layers hold.
+  // The KV memory is divided into pools. Each KV group (layers that share a block table) has one.
+  // Recurrent layers have two more: one for their saved states, and one for their inputs since the
+  // last saved state. This is the fraction of each pool that these layers hold.
   std::array<double, kMaxKvGroups + 2> pool_shares = {};
 
   LayerNeeds& operator+=(const LayerNeeds& other);
@@ -29,6 +30,7 @@ struct LayerNeeds {
   double kv_share() const;
 };
 
+// The sum over `range`. Here and below, `layers` has an entry for each layer of the model.
 LayerNeeds NeedsOfRange(std::span<const LayerNeeds> layers, LayerRange range);
 
 // What one machine can take on.

@@ -28,9 +28,10 @@ namespace kvasir {
 
 class StagedRunner final : public ModelRunner {
  public:
-  // Waits until the stages have loaded their layers. Fails if one lacks memory, or would not compute
-  // the same KV. The references must outlive the runner. REQUIRES: `chain` was assigned ranges, the
-  // first of which is that of `weights`.
+  // Waits until the stages have loaded their layers. Fails if one lacks memory, or would not
+  // compute the same KV. `cache` describes the KV cache of the whole model. `weights`, `team` and
+  // `chain` must outlive the runner. REQUIRES: StageChain::Assign was called, and its first range
+  // is that of `weights`.
   static StatusOr<std::unique_ptr<ModelRunner>> Create(const ModelConfig& config,
                                                        const Weights& weights,
                                                        const KvCache::Options& cache,
@@ -40,6 +41,8 @@ class StagedRunner final : public ModelRunner {
   const ModelConfig& config() const override { return own_->cpu().config(); }
   const KvLayout& kv_layout() const override { return layout_; }
   const StepLimits& limits() const override { return own_->cpu().limits(); }
+  // If has_failed() afterwards, the step has no results. REQUIRES: no sequence has an adapter or a
+  // hidden_out.
   void Run(const Batch& batch) override;
   bool has_failed() const override { return chain_.has_failed(); }
   TimeUs overlap_us() const override { return overlap_us_; }
@@ -63,7 +66,7 @@ class StagedRunner final : public ModelRunner {
   StageChain& chain_;
   std::vector<KvSlicer> slicers_;  // The server's, and then those of the stages.
   const KvSlicer all_layers_;      // Tells where a block's KV ends and its padding begins.
-  uint64_t copy_count_ = 0;        // Calls of ReadKv and WriteKv.
+  uint64_t copy_count_ = 0;        // Calls of ReadKv and WriteKv; it numbers the chain's reads.
   TimeUs overlap_us_ = 0;          // For the last Run; runner.cc derives it.
 };
 

@@ -22,7 +22,8 @@ inline constexpr std::chrono::seconds kStageStall = 2 * kStageSilence;
 
 // What the stage's process provides for a session.
 struct StageHost {
-  // Opens the model at the server's Hello::commit. The result must stay valid during the session.
+  // Opens the model at the revision `commit` of its hub, which is empty if the server's model is
+  // not from a hub. The references in the result must stay valid during the session.
   std::function<StatusOr<StageMachine>(const std::string& commit)> open;
   // The watchdog calls this on its own thread. A stalled session cannot be woken, so this function
   // should end the process.
@@ -31,8 +32,8 @@ struct StageHost {
   std::chrono::milliseconds stall_check_interval = std::chrono::seconds(1);
 };
 
-// Returns the reason once the server has disconnected, or the stage has refused one of its
-// messages.
+// Serves the server at the other end of `stream`. Returns the reason once that server has
+// disconnected, or the stage has refused one of its messages.
 Status ServeOneServer(StageStream& stream, const StageHost& host);
 
 }  // namespace kvasir

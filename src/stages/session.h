@@ -29,10 +29,11 @@ namespace kvasir {
 // What the stage's process provides for computing layers. The references must outlive the session.
 struct StageMachine {
   const GgufFile& file;
+  // Reads the configuration of `file` for Hello::context_tokens.
   std::function<StatusOr<ModelConfig>(uint32_t context_tokens)> read_config;
-  WeightsLoadOptions loading;
+  WeightsLoadOptions loading;  // The session sets its `layers`.
   WorkerTeam& team;
-  uint64_t available_bytes = 0;
+  uint64_t available_bytes = 0;  // The memory for weights, KV and steps together.
 };
 
 class StageSession {
@@ -41,7 +42,8 @@ class StageSession {
 
   explicit StageSession(StageMachine machine) : machine_(std::move(machine)) {}
 
-  // Returns the answer, if the message has one. After an error, the session must end.
+  // Carries out one message. Returns its answer, or nullopt for a message that has none. After an
+  // error, the session must end.
   Answer Handle(stages::Packet packet);
 
  private:
@@ -50,6 +52,7 @@ class StageSession {
   Answer Greet(const stages::Hello& hello);
   Answer Load(LayerRange layers);
   Answer Allocate(const stages::Allocate& sizes);
+  // `rows` is the payload: the activations that enter the stage's layers.
   Answer Step(const stages::Step& step, std::string& rows);
   Answer Copy(const stages::Copy& copy);
 

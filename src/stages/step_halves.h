@@ -26,12 +26,15 @@ class StepHalves {
   // would answer that with ever smaller prefill chunks.
   static constexpr uint32_t kMinRows = 16;
 
+  // `config` says whether a cut may fall inside an image, and `layout` whether the halves must pass
+  // on recurrent states or unquantized keys. The first half must run before the second.
   StepHalves(const Batch& whole, const ModelConfig& config, const KvLayout& layout);
   StepHalves(const StepHalves&) = delete;
   StepHalves& operator=(const StepHalves&) = delete;
 
   const Batch& first() const { return first_; }
-  const Batch& second() const { return second_; }  // It has no logits, and may be empty.
+  // It needs no logits. It has no sequences if the step is not cut.
+  const Batch& second() const { return second_; }
 
  private:
   // Gives the first `first_rows` rows of `prompt` to the first half, and the others to the second.

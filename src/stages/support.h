@@ -15,11 +15,13 @@
 
 namespace kvasir {
 
-// ReadModelConfig, but kUnimplemented with the family and the reason if the model cannot be cut.
+// Works as ReadModelConfig, so a `context_tokens` of 0 means the file's own context length. Fails
+// with kUnimplemented, and gives the reason, if the model cannot be cut.
 StatusOr<ModelConfig> ReadStagedConfig(const GgufFile& file, uint32_t context_tokens = 0);
 
-// How many of the first layers must stay on the server: at least one, and all up to an n-gram
-// table. Such a table needs the token ids, which stages do not get.
+// How many of the first layers must stay on the server: at least one, and all through the last
+// layer with an n-gram table (model/layers/ngram_table.h). Such a table needs the token ids, which
+// stages do not get.
 uint32_t MinServerLayersOf(const ModelConfig& config);
 
 // A hash of the model's outline: its settings, and the names, types and shapes of its tensors. It
