@@ -9,8 +9,8 @@
 
 namespace kvasir {
 
-// For a well-known model, the advice names an ordinary GGUF file of similar size to use instead. For
-// any other, it describes what to look for.
+// Returns a clause to end the error message with. For a well-known model, it names a GGUF file on
+// Hugging Face to use instead. For any other, it describes what to look for.
 std::string AdviceOnOllamaVariant(const LocalModel& model);
 
 }  // namespace kvasir

@@ -29,8 +29,9 @@ void WarnOfUnreadStores();
 // Returns one model for each name, from the first store that has it. Reads no GGUF file.
 std::vector<LocalModel> FindOllamaModels(const std::vector<std::string>& stores);
 
-// Fails if one of the model's blobs is a link to a file with another digest. Hashing reads the
-// whole file, so the result is cached below `models_folder` until that file changes.
+// `model` is a result of FindOllamaModels. Fails if one of the model's blobs is a link to a file
+// with another digest. Hashing reads the whole file, so the result is cached below `models_folder`
+// until that file changes.
 Status CheckLinkedWeights(const LocalModel& model, const std::string& models_folder);
 
 }  // namespace kvasir

@@ -15,9 +15,10 @@
 namespace kvasir {
 
 // Collects the garbage in the folder of `copy`. Deletes each copy that lists no source any more and
-// that no process is about to load, with the cache of its repacked weights. Also deletes
-// unfinished files, and the sidecar files of missing copies. Logs the deleted copies. Does nothing if
-// another process is writing to the folder, because that process collects the garbage afterwards.
+// that no process is about to load, with the cache of its repacked weights. Also deletes unfinished
+// files, and the sidecar files of missing copies. Logs the deleted copies. Does nothing if another
+// process is writing to the folder, because that process collects the garbage afterwards. `copy`
+// itself need not exist.
 void RemoveDeadFiles(const std::string& copy);
 
 // Removes the folder that was made for `copy`, if it is empty. Call it after a conversion has failed.
@@ -28,9 +29,10 @@ void RemoveEmptyCopyFolder(const std::string& copy);
 // REQUIRES: Kvasir has downloaded or made the model.
 Status RemoveModel(const LocalModel& model);
 
-// Call it before the download `original` is removed. If `copy` was converted from that, this saves the
-// settings that the copy needs to run alone. Returns true if the copy will lose a vision encoder or an
-// MTP head, which only the original has.
+// Call it before `original`, the entry of a download, is removed. If `copy` was converted from
+// that, this saves the settings that the copy needs to run alone. The result does not report
+// success. It is true if the copy will lose a vision encoder or an MTP head, which only the
+// original has.
 bool DetachCopy(const std::string& copy, const LocalModel& original);
 
 }  // namespace kvasir

@@ -8,6 +8,9 @@
 //   move     a/run to b/run    The new path takes over the copies (replacement.h). Only a record of the
 //                              move stays, for servers that know the old path.
 //
+// A parameter `copy` is the path of a copy's GGUF file, and `models_folder` is Kvasir's own folder
+// (CatalogPlaces::models_folder).
+//
 // Thread: any, also in several processes.
 #ifndef KVASIR_CATALOG_RENAMES_H_
 #define KVASIR_CATALOG_RENAMES_H_
@@ -19,8 +22,9 @@
 
 namespace kvasir {
 
-// Records that `source` is the new name of each vanished folder whose files it now has. Call it when
-// `source` has first computed finite logits. Cost: reads the sidecar files of all copies.
+// Records that source.folder is the new name of each vanished folder whose files it now has. Call
+// it when a copy of that folder has first computed finite logits, which shows that its weights
+// work. Cost: reads the sidecar files of all copies.
 void NoteRenames(const CopySource& source, const std::string& models_folder);
 // Returns the new path of `folder`, from which `copy` was converted. It is empty if the folder was not
 // renamed, or if the new path has no weights either.
@@ -29,7 +33,8 @@ std::string RenamedPathOf(const std::string& copy, const std::string& folder);
 // its copies.
 void ForgetRename(const std::string& copy, const std::string& folder);
 
-// Records a move. Earlier moves to `from` now lead to `to` as well.
+// Records that the folder `from` was moved to `to`. Earlier moves to `from` now lead to `to` as
+// well.
 Status NoteMove(const std::string& from, const std::string& to, const std::string& models_folder);
 // Returns the path to which `folder` was moved, or an empty string.
 std::string MovedPathOf(const std::string& folder, const std::string& models_folder);

@@ -20,9 +20,10 @@ enum class Naming : uint8_t {
   kAllParts,
 };
 
-// Returns the matching entries, which may be none. A path may be relative or go through links, and need
-// not exist any more. Ollama's models match only if none of Kvasir's does.
-// Fails with kInvalidArgument if the text is ambiguous; the message lists the candidates.
+// Returns pointers to the entries of `models` that match, which may be none. A path may be relative
+// or go through links, and need not exist any more. Ollama's models match only if none of Kvasir's
+// does. With kAllParts, fails with kInvalidArgument if the text is ambiguous; the message lists the
+// candidates. With kOneModel, it never fails.
 StatusOr<std::vector<const LocalModel*>> Resolve(const std::string& text,
                                                  const std::vector<LocalModel>& models,
                                                  Naming naming);

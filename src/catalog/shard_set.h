@@ -8,6 +8,9 @@
 // - Trainers write the shards in order, and then the index (model.safetensors.index.json). Dates in
 //   another order, or far apart, suggest two saves.
 //
+// A load calls Await, opens or converts the model, and then calls Confirm on the same object. After
+// a conversion it also calls NoteCopy.
+//
 // A model in one file or in Hugging Face's cache always passes. Thread: any.
 #ifndef KVASIR_CATALOG_SHARD_SET_H_
 #define KVASIR_CATALOG_SHARD_SET_H_
@@ -29,7 +32,8 @@ class ShardSet {
 
   // Reads the present sizes and dates of the shards. `model` is a folder, or any part of a GGUF file.
   ShardSet(std::string model, const std::string& models_folder);
-  // Does the same before a load, but waits while IsBeingSaved. Fails as Check does, or after Ctrl-C.
+  // Does the same before a load, but waits while IsBeingSaved. Fails as Check does, or with
+  // kCancelled after Ctrl-C.
   static StatusOr<ShardSet> Await(const std::string& model, const std::string& models_folder);
 
   // Fails in three cases:
@@ -37,15 +41,18 @@ class ShardSet {
   // - The dates show that some shards belong to an earlier save.
   // - A large part of a shard has become zeros, as during a parallel copy.
   // It records each refusal, so that it accepts the set once the save ends or all shards are touched.
+  // A model without a note, which has never been loaded, always passes.
   Status Check() const;
   // Whether the dates would fit two saves. A slow save, or a copy in another order, looks the same.
   bool IsInDoubt() const { return !Pauses().empty() || IsOutOfOrder(); }
-  // Whether the set may be a mixture, and its last shard was written within kMaxPause of `now`.
+  // Whether the set may be a mixture of two saves, and its last shard was written within kMaxPause
+  // of `now`.
   bool IsBeingSaved(Date now) const;
   // Whether the note says that the last load may have been of a mixture.
   bool WasNotedInDoubt() const;
 
-  // Writes the note; call it when the model has opened. Fails if a shard was written meanwhile.
+  // Writes the note; call it when the model has opened. Fails if a shard was written since this
+  // object was made, but not if the note cannot be written.
   Status Confirm() const;
   // Deletes the note and the record of the last refusal.
   void Forget() const;
@@ -53,8 +60,8 @@ class ShardSet {
   // Saves the hashes of the samples beside `copy`, the GGUF file that was converted from these shards.
   // REQUIRES: Confirm has succeeded.
   void NoteCopy(const std::string& copy) const;
-  // For each shard, whether two such files were converted from different bytes. The result is empty if
-  // they cannot be compared.
+  // For each shard, whether the GGUF files `copy` and `other` were converted from different bytes.
+  // The result is empty unless NoteCopy has saved equally many samples for both.
   static std::vector<bool> ChangesBetween(const std::string& copy, const std::string& other);
 
  private:
@@ -95,7 +102,8 @@ class ShardSet {
   // The second and the third case of Check.
   Status CheckDates(const std::vector<Noted>& noted) const;
   Status CheckFilled(const std::vector<Noted>& noted) const;
-  // Sets `ahead_until` and `is_frozen` in the lines of the next note.
+  // Sets `ahead_until` and `is_frozen` in `next`, the lines of the new note. Here and above,
+  // `noted` is the result of ReadNote.
   void MarkAhead(const std::vector<Noted>& noted, std::vector<Noted>& next) const;
   // Records the shards that are newer than `stale`, and `sample` if one was refused for its zeros.
   // Returns the error.
