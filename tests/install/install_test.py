@@ -59,6 +59,12 @@ class BareSystemTest(PackageTest):
         self.serves_an_adapter([*inside(self.root, USER), program], "/adapter", self.root)
         self.shows_the_page([*inside(self.root, USER), program, *SERVE, "/model.gguf"])
 
+    def reads_pdfs_once_it_has_the_converter(self, program):
+        place = ([*inside(self.root, USER), program], "/model.gguf", "/tmp", self.root)
+        self.names_the_missing_converter(*place)
+        self.run_inside("apt-get", "install", "-qy", "--no-install-recommends", "poppler-utils")
+        self.answers_from_a_pdf(*place)
+
     def test_the_tarball(self):
         self.run_inside("tar", "-xf", self.copy_in("*.tar.gz"), "-C", "/usr/local", "--strip-components=1")
         self.serves("kvasir")
@@ -66,6 +72,7 @@ class BareSystemTest(PackageTest):
     def test_the_deb(self):
         self.run_inside("dpkg", "-i", self.copy_in("*.deb"))
         self.serves("kvasir")
+        self.reads_pdfs_once_it_has_the_converter("kvasir")
         self.has_documents(f"{self.root}/usr")
         self.has_licences_of(f"{self.root}/usr", os.listdir(f"{self.root}/usr/lib/kvasir"))
         page = subprocess.run(["man", "--warnings", "-M", f"{self.root}/usr/share/man", "kvasir"], capture_output=True,
@@ -126,6 +133,7 @@ class BareSystemTest(PackageTest):
         self.run_inside("python3", "-m", "venv", "/venv")
         self.run_inside("/venv/bin/pip", "install", "--no-index", self.copy_in("*manylinux*.whl"))
         self.serves("/venv/bin/kvasir")
+        self.reads_pdfs_once_it_has_the_converter("/venv/bin/kvasir")
         self.assertEqual(self.run_inside("/venv/bin/python", "-c", FROM_PYTHON).splitlines(), [ANSWER] * 1000)
         prefix, = glob.glob(f"{self.root}/venv/lib/*/site-packages/kvasir")
         # auditwheel puts a checksum into the name of each library.
@@ -167,6 +175,9 @@ class SourceTest(PackageTest):
         self.serves_and_remembers([f"{self.folder}/bin/kvasir", *SERVE, f"{self.folder}/model.gguf"], HOME=self.folder)
         self.runs_a_batch([f"{self.folder}/bin/kvasir"], f"{self.folder}/model.gguf", self.folder)
         self.serves_a_named_prompt([f"{self.folder}/bin/kvasir"], f"{self.folder}/model.gguf", self.folder)
+        place = ([f"{self.folder}/bin/kvasir"], f"{self.folder}/model.gguf", self.folder)
+        self.names_the_missing_converter(*place, PATH=f"{self.folder}/bin")
+        self.answers_from_a_pdf(*place)
         self.embeds([f"{self.folder}/bin/kvasir"], f"{self.folder}/encoder")
         self.serves_an_adapter([f"{self.folder}/bin/kvasir"], f"{self.folder}/adapter")
         self.shows_the_page([f"{self.folder}/bin/kvasir", *SERVE, f"{self.folder}/model.gguf"])

@@ -1,5 +1,6 @@
 """What the tests of packages share: a folder that serves as the root of a system, and a server inside it."""
 
+import contextlib
 import glob
 import json
 import os
@@ -14,7 +15,9 @@ import urllib.request
 from cli_harness import ROOT, wait_until
 from server_harness import HttpService
 from support.launcher import READY
+from support.library_case import states
 from support.models import adapter_folder, encoder_cases, family_folder
+from support.page import pdf_of
 import scripted_model
 from plain_environment import USERS_ENVIRONMENT
 
@@ -110,6 +113,27 @@ class PackageTest(unittest.TestCase):
             reply = server.chat("Hello", model="handbook")
         self.assertEqual((reply["model"], reply["choices"][0]["message"]["content"]), ("handbook", ANSWER))
         self.assertGreater(reply["usage"]["prompt_tokens_details"]["cached_tokens"], 1000)
+
+    @contextlib.contextmanager
+    def library_with_a_pdf(self, program, model, folder, root, **variables):
+        """`program` runs in `root`, and has scanned a library in `folder` there."""
+        papers = pathlib.Path(root + folder, "papers")
+        papers.mkdir(exist_ok=True)
+        (papers / "quinces.pdf").write_bytes(pdf_of("BT /F 12 Tf 20 100 Td (Quinces are hard) Tj ET"))
+        (papers / "plums.txt").write_text("Plums are soft.")
+        command = [*program, *SERVE, model, "--library", f"{folder}/papers"]
+        with InstalledServer(command, {**ENVIRONMENT, "HOME": folder, **variables}) as server:
+            wait_until(lambda: states(server, model="documents").get("plums.txt") == "ready", "the library")
+            yield server
+
+    def names_the_missing_converter(self, program, model, folder, root="", **variables):
+        with self.library_with_a_pdf(program, model, folder, root, **variables) as server:
+            self.assertIn("install the package poppler-utils", states(server, model="documents")["quinces.pdf"])
+
+    def answers_from_a_pdf(self, program, model, folder, root=""):
+        with self.library_with_a_pdf(program, model, folder, root) as server:
+            reply = server.chat("Are quinces hard?", model="documents")
+        self.assertEqual((reply["model"], reply["choices"][0]["message"]["content"]), ("documents/quinces.pdf", ANSWER))
 
     def embeds(self, program, folder, root=""):
         """`program` runs in `root`, and serves an encoder that is written to `folder` there."""
