@@ -9,7 +9,7 @@ namespace {
 
 constexpr double kNewestStepWeight = 0.2;
 // A step that a neighbour disturbed counts for at most so many times its prediction.
-constexpr double kMaxLoneSurprise = 2.0;
+constexpr double kMaxDisturbance = 2.0;
 // A time is doubted after so many steps, and then nears the trend within about as many. That is a few
 // seconds, in which a trial loses a small part of one step.
 constexpr uint64_t kTrustedSteps = 32;
@@ -20,7 +20,7 @@ void LoneStreamCost::Observe(uint32_t rows, TimeUs elapsed_us) {
   KV_CHECK(1 <= rows && rows <= kMaxRows);
   if (elapsed_us <= 0 || (rows > 1 && !is_measured())) return;
   auto elapsed = static_cast<double>(elapsed_us);
-  if (is_measured()) elapsed = std::min(elapsed, kMaxLoneSurprise * Predict(rows));
+  if (is_measured()) elapsed = std::min(elapsed, kMaxDisturbance * Predict(rows));
   double& own_us = time_us_[rows];
   if (own_us == 0 || IsDoubted(rows)) {
     own_us = elapsed;

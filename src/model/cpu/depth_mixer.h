@@ -1,8 +1,8 @@
-// CpuDepthMixer: computes the DepthMixer sublayers ("parts") of a model with attention residuals.
-// model/layers/depth_mixer.h has the formulas.
+// CpuDepthMixer: computes the DepthMixers of a model with attention residuals. A "part" is any sublayer,
+// and a mixer is a part between two others. model/layers/depth_mixer.h has the formulas.
 //
 // Such a model has one sum of results for each group of layers, in place of a single residual
-// stream. A mixer adds the last part's result to the newest sum. It then makes each input of the
+// stream. A mixer convolves the last part's result over the tokens, and adds it to the newest sum. It then makes each input of the
 // next part as a mixture of the sums. These are two phases, with a barrier after each.
 //
 // In a model that loops over its layers, a gate also lets in a "message", which is a mixture of the

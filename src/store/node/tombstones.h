@@ -46,8 +46,9 @@ class Tombstones {
   static constexpr size_t kMaxCount = size_t{1} << 18;
   static constexpr size_t kCountPerPage = 256;
 
-  // Reads the tombstones that are saved in `directory`. If that is empty, they are only in memory.
+  // Reads the tombstones that are saved in `directory`. If that string is empty, they are only in memory.
   // The file is written through `calls`, whose timeout makes Save fail while the disk hangs.
+  // The default has no timeout, and writes on the calling thread.
   explicit Tombstones(
       const std::string& directory,
       std::shared_ptr<DiskCalls> calls = std::make_shared<DiskCalls>(/*patience_us=*/0));
