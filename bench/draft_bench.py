@@ -42,7 +42,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[1]
 SCRIPTS = ROOT / "tools"
 DOCUMENT_CHARACTERS = [2_200, 2_800, 3_600, 4_600, 6_800, 9_000, 18_000, 36_500]
 DOCUMENT_CASES = ("documents", "readers")
-STREAMS = {"two": 2, "many": 16, "readers": len(DOCUMENT_CHARACTERS)}
+STREAMS = {"two": 2, "many": 16}
 STREAMING = {"stream": True, "stream_options": {"include_usage": True}}
 SOURCE = ("The ferry to Holm leaves at 7:40 and 16:15 on weekdays, and only at noon on Sundays. Bicycles travel free, but cars "
           "must be booked two days ahead. In winter, crossings are cancelled when the wind exceeds force eight, and "
@@ -84,11 +84,11 @@ class Document(NamedTuple):
     questions: list[str]
 
 
-def read_documents(folder: pathlib.Path) -> list[Document]:
+def read_documents(folder: pathlib.Path, count: int = len(DOCUMENT_CHARACTERS)) -> list[Document]:
     """Each document begins with the next unused article. It gets the questions whose answers it contains."""
     articles, questions = xquad.read(folder)
     documents, end = [], 0
-    for characters in DOCUMENT_CHARACTERS:
+    for characters in DOCUMENT_CHARACTERS[:count]:
         begin, text = end, ""
         while len(text) < characters:
             text += articles[end].text + "\n\n"
@@ -178,6 +178,7 @@ def main() -> None:
     parser.add_argument("--characters", type=int, default=36_000)
     parser.add_argument("--first-round", type=int, default=0)
     parser.add_argument("--xquad", type=pathlib.Path, help="the folder with xquad.en.json")
+    parser.add_argument("--documents", type=int, default=len(DOCUMENT_CHARACTERS), help="take only so many short ones")
     options = parser.parse_args()
     urls: list[str] = options.urls
     cases: list[str] = options.cases.split(",")
@@ -185,14 +186,14 @@ def main() -> None:
         parser.error("the cases about documents need --xquad")
     if set(DOCUMENT_CASES) <= set(cases):
         parser.error("documents and readers have the same questions; run them apart, with different --first-round")
-    documents = read_documents(options.xquad) if options.xquad else []
+    documents = read_documents(options.xquad, options.documents) if options.xquad else []
     for url in urls:
         ask(url, body_of("new", 0, 24) | {"messages": [{"role": "user", "content": "Describe a meadow."}]})
         for document in documents:
             ask(url, question_body([document._replace(questions=["What is this text about?"])], 0, 8))
     for case in cases:
         answers: dict[str, list[Answer]] = {url: [] for url in urls}
-        streams = STREAMS.get(case, 1)
+        streams = len(documents) if case == "readers" else STREAMS.get(case, 1)
         for number in range(options.first_round, options.first_round + options.rounds):
             bodies = [question_body(documents, request, options.tokens) if case in DOCUMENT_CASES
                       else body_of(case, request, options.tokens, options.characters)
