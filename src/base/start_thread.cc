@@ -14,4 +14,13 @@ bool TryStartThread(std::function<void()> body, std::vector<std::thread>& thread
   return true;
 }
 
+NoSignals::~NoSignals() {
+  sigset_t broken_pipe;
+  ::sigemptyset(&broken_pipe);
+  ::sigaddset(&broken_pipe, SIGPIPE);
+  const timespec no_wait = {};
+  ::sigtimedwait(&broken_pipe, nullptr, &no_wait);
+  ::pthread_sigmask(SIG_SETMASK, &before_, nullptr);
+}
+
 }  // namespace kvasir

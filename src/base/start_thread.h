@@ -23,7 +23,8 @@ class NoSignals {
     if (except_sigbus) ::sigdelset(&all, SIGBUS);
     ::pthread_sigmask(SIG_BLOCK, &all, &before_);
   }
-  ~NoSignals() { ::pthread_sigmask(SIG_SETMASK, &before_, nullptr); }
+  // Discards the SIGPIPE of any write that has failed meanwhile. It would end the process now.
+  ~NoSignals();
 
  private:
   sigset_t before_;
