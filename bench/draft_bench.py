@@ -32,11 +32,14 @@ import pathlib
 import random
 import re
 import statistics
+import sys
 import time
 from typing import Any, NamedTuple
 
 from http_client import open_reply
-from library import xquad
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parent / "library"))
+import xquad  # noqa: E402
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 SCRIPTS = ROOT / "tools"
