@@ -120,7 +120,7 @@ class BenchEvictTest(ProgramTest):
                 (good + '{"hash_ids": [1, "2"]}\n', ":2: hash_ids[1] must be a whole number"),
                 (good + '{"hash_ids": [1.5]}\n', ":2: hash_ids[0] must be"), ('{"hash_ids": [-1]}\n', ":1: hash_ids[0]"),
                 ('{"hash_ids": [1e3]}\n', ":1: hash_ids[0]"),
-                ('{"hash_ids": [18446744073709551616]}\n', ":1: hash_ids[0]"), (good + "\0\n", ":2: not JSON"),
+                ('{"hash_ids": [18446744073709551616]}\n', ":1: hash_ids[0]"), (good + "\0\n", "a zero at byte 21 in line 2"),
                 (good + "[" * 100000 + "\n", ":2: not JSON"), (good + '{"hash_ids": [null]}', ":2: hash_ids[0]")]:
             with self.subTest(text=text[:60]):
                 self.write(text)
