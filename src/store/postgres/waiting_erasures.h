@@ -31,8 +31,8 @@ class WaitingErasures {
   // those tables, so each has a label. `outbox` is the label of this database, and is not empty.
   WaitingErasures(const std::vector<RecordTable::Options>& tables, std::string outbox);
 
-  // Of two erasures with one name, the later is kept. True if a table has saved it, so that it
-  // survives a restart. Otherwise it waits only in memory, or is dropped if too many wait there.
+  // If two erasures have the same name, keeps the later one. Returns true if a table has saved it
+  // for a restart. Otherwise it waits only in memory, or is dropped if too many wait there.
   bool Add(const Erasure& erasure);
   // Forgets the erasure with the name of `tombstone`, unless its stamp is later. False if a table
   // could not be updated, so that the erasure may be loaded again.
