@@ -84,8 +84,8 @@ struct NodeNumbers {
 // Whether a node may have missed erasures while it was absent from its cluster
 // (store/repair/catch_up.h).
 struct NodeStanding {
-  uint64_t epoch = 0;          // That of the latest map that it knows.
-  uint64_t current_epoch = 0;  // It has every tombstone that was confirmed up to this epoch.
+  uint64_t epoch = 0;               // That of the latest map that it knows.
+  uint64_t last_current_epoch = 0;  // It has every tombstone that was confirmed up to this epoch.
   // Blocks from before this Unix time are *withheld*: they count as missing, since the node may
   // have missed their erasure. 0: the node has caught up, and withholds nothing.
   TimeUs withholds_before = 0;

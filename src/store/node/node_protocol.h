@@ -36,8 +36,8 @@
 //   KV.STOCK epoch names...       Which of the blocks are held, and the free space
 //                                 (NodeBlocks::Stock). No block counts as used. TRYAGAIN: the node
 //                                 follows another map, or its disk is busy.
-//   REC.TOMBSTONES cursor         [cursor, epoch, current_epoch, ...]: the node's epoch, and the
-//                                 one up to which it has all tombstones.
+//   REC.TOMBSTONES cursor         [cursor, epoch, last_current_epoch, ...]: the node's epoch, and
+//                                 the one up to which it has all tombstones.
 //   REC.MERGE note                Notes that a node has handed its data over and left
 //                                 (store/node/record_replies.h).
 //

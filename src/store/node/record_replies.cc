@@ -36,7 +36,7 @@ std::string ReplyAboutRecords(NodeBlocks& blocks, std::string_view command,
   const std::optional<Record> record = Record::Decode(argument);
   if (command == "REC.TOMBSTONES")
     return EncodeRespCommand(
-        {"0", std::to_string(standing.epoch), std::to_string(standing.current_epoch)});
+        {"0", std::to_string(standing.epoch), std::to_string(standing.last_current_epoch)});
   if (command == "REC.MERGE") return MergeRecord(blocks, record);
   if (command == "REC.EPOCH") return fmt::format(":{}\r\n", standing.epoch);
   if (command == "REC.ROOM") return fmt::format(":{}\r\n", kNoRoomForRecords);

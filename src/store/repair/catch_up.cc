@@ -17,12 +17,12 @@ void CatchUp::NoteMap(const StoreMap& map, TimeUs now) {
   if (first_epoch_.has_value() && (!is_listed_ || first_epoch > *first_epoch_))
     standing_.withholds_before = now;
   if (is_listed_) first_epoch_ = first_epoch;
-  if (is_in_force_ && !is_behind()) standing_.current_epoch = map.epoch;
+  if (is_in_force_ && !is_behind()) standing_.last_current_epoch = map.epoch;
 }
 
 void CatchUp::NoteRound(const StoreMap& map, const Round& round, TimeUs now) {
   // This node now has all tombstones up to that map. Nodes that left later may have others.
-  const uint64_t known_epoch = std::max(standing_.current_epoch, round.last_current_epoch);
+  const uint64_t known_epoch = std::max(standing_.last_current_epoch, round.last_current_epoch);
   const bool misses_a_witness = std::ranges::any_of(map.terms, [&](const auto& each) {
     return each.second.IsAwaited(now) && each.second.last_epoch > known_epoch &&
            !round.drained.contains(each.first);
@@ -32,7 +32,7 @@ void CatchUp::NoteRound(const StoreMap& map, const Round& round, TimeUs now) {
   const bool gives_up = now >= standing_.withholds_before + kAwaitNodeUs;
   if (!(is_listed_ && knows_all) && !gives_up) return;
   standing_.withholds_before = 0;
-  if (is_in_force_) standing_.current_epoch = map.epoch;
+  if (is_in_force_) standing_.last_current_epoch = map.epoch;
 }
 
 }  // namespace kvasir

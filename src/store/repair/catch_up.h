@@ -40,7 +40,7 @@ class CatchUp {
   // epoch in which it was current before this start; 0 if there is none.
   CatchUp(std::string address, uint64_t last_current_epoch, TimeUs now)
       : address_(std::move(address)),
-        standing_{.current_epoch = last_current_epoch, .withholds_before = now} {}
+        standing_{.last_current_epoch = last_current_epoch, .withholds_before = now} {}
 
   // Call it with each new map. The node falls behind if the map shows that it is or was absent.
   void NoteMap(const StoreMap& map, TimeUs now);

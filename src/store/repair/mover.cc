@@ -103,7 +103,7 @@ void Mover::PublishStanding() {
   const NodeStanding& standing = catch_up_.standing();
   server_.WithBlocks([&](NodeBlocks& blocks) { blocks.set_standing(standing); });
   MutexLock lock(mutex_);
-  numbers_.last_current_epoch = standing.current_epoch;
+  numbers_.last_current_epoch = standing.last_current_epoch;
 }
 
 bool Mover::FetchEpochsOf(Peer& peer, uint64_t* last_current_epoch) const {
