@@ -74,7 +74,8 @@ class ImportCommand : public Command {
     }
     if (counts.imported + counts.erased + counts.unreadable + counts.without_room == 0) {
       PrintOut(
-          "The source has no responses. By default, a server keeps them in its state folder.\n");
+          "The source has no responses. Without a source, `kvasir import` lists the folders that "
+          "may have some.\n");
     } else if (!removes_) {
       PrintOut(
           "The source keeps its copies, and clear requests no longer reach them; --remove deletes "

@@ -147,9 +147,9 @@ ApiError LibraryIsUnread(const std::string& name, const std::string& problem, Ht
 ApiError ModelOrPromptNotFound(std::string_view name) {
   ApiError error = ModelNotFound(name);
   error.message = fmt::format(
-      "There is no model '{}'; GET /v1/models lists the names that this server knows. Send one of "
+      "There is no model '{}'; GET /v1/models lists the names that you may use. Send one of "
       "them. A new named prompt needs a section [prompt NAME] in the configuration file, and a "
-      "restart",
+      "restart. A group's prompt needs a key with that group's cache=",
       name);
   return error;
 }

@@ -38,7 +38,7 @@ struct NamedPrompt {
   };
 
   std::string name;
-  std::string source = {};  // The line of its section, for messages.
+  std::string source = {};  // For messages: the line of its section, or the option.
   std::vector<std::string> files = {};
   // If it is set, the prompt is a library of these documents, and its text is their instruction.
   std::string folder = {};

@@ -93,6 +93,7 @@ Status CheckLibraryFolder(const NamedPrompt& prompt, DiskCalls& disk) {
 }  // namespace
 
 Status AboutPrompt(const NamedPrompt& prompt, const Status& status) {
+  if (prompt.source.starts_with("--")) return WithPrefix(status, prompt.source);
   return WithPrefix(status, fmt::format("{}: [prompt {}]", prompt.source, prompt.name));
 }
 

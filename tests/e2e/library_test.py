@@ -94,7 +94,8 @@ class ChoiceTest(LibraryCase):
         self.assertEqual(ask(server, "", user("Salaries?"), model="documents")["model"], "documents/hr/pay.md")
 
     def test_a_mistake_stops_the_start(self):
-        for options, says in ((["--library", "/no/such"], "/no/such"), (["--library", self.root, "--served-model-name", "documents/7b"], "documents/7b"),
+        for options, says in ((["--library", "/no/such"], "--library: /no/such"),
+                              (["--library", self.root, "--served-model-name", "documents/7b"], "documents/7b"),
                               (["--library", self.root, "--library", self.root / "hr"], "twice"),
                               (["--library", self.root, "--config", self.write("c.ini", "[prompt documents]", "folder = papers")], "--library")):
             result = kvasir("serve", f"{self.models}/dense.gguf", "--port", "0", "--kv-disk", "off", *options, timeout=60)
