@@ -3,8 +3,9 @@
 
 The files in tools/lint_exempt.txt are older than the linters and are left out. mypy leaves out the tests.
 
-clang-tidy spends most of its time in the headers of libraries. So it gets these precompiled, and the files of a folder
-as one text. A text that has passed is not checked again until it changes, or a header, a flag or a rule.
+clang-tidy spends most of its time in the headers of libraries. So it gets these precompiled and without the bodies of
+their functions, and the files of a folder as one text. A text that has passed is not checked again until it changes, or
+a header, a flag or a rule.
 """
 
 import argparse
@@ -31,6 +32,8 @@ VERSION = next((version for version in (22, 18) if shutil.which(f"clang-tidy-{ve
 CLANG, CLANG_TIDY = f"clang++-{VERSION}", f"clang-tidy-{VERSION}"
 # Clang 22 finds a deprecated call inside std::stable_sort. g++ reports those in Kvasir's own code.
 QUIET = ["-Wno-deprecated-declarations"]
+WITHOUT_BODIES = ["-Xclang", "-skip-function-bodies"] if VERSION >= 22 else []
+HUGE_PAGES = {"GLIBC_TUNABLES": "glibc.malloc.hugetlb=1"}  # clang-tidy walks hundreds of MiB of small nodes.
 PASSED = Path.home() / ".cache/kvasir/tidy"  # An empty file for each text that has passed.
 Flags = tuple[str, ...]  # The options of a compiler.
 
@@ -101,8 +104,8 @@ class PrecompiledHeaders:
         compiled = self.folder / hashlib.sha256(repr((kind, sorted(shared))).encode()).hexdigest()
         with self.lock:
             if not compiled.exists():
-                subprocess.run([CLANG, *shared, f"-I{ROOT}/src", "-O1", "-w", "-fpch-instantiate-templates", "-o", compiled,
-                                f"build/clang/CMakeFiles/kvasir_{kind}_headers.dir/cmake_pch.hxx"], check=True)
+                subprocess.run([CLANG, *shared, *WITHOUT_BODIES, f"-I{ROOT}/src", "-O1", "-w", "-fpch-instantiate-templates",
+                                "-o", compiled, f"build/clang/CMakeFiles/kvasir_{kind}_headers.dir/cmake_pch.hxx"], check=True)
         return ["-O1", "-include-pch", str(compiled)]
 
 
@@ -131,7 +134,7 @@ def tidy_together(paths: list[str], flags: Flags, checked: list[str], headers: P
         done = subprocess.run(
             [CLANG_TIDY, "--quiet", "--config-file=.clang-tidy", f"--header-filter=/({'|'.join(checked)})$",
              unit.name, "--", *flags, *QUIET, *headers.options(flags)],
-            capture_output=True, text=True, errors="replace", check=False)
+            env=os.environ | HUGE_PAGES, capture_output=True, text=True, errors="replace", check=False)
     if done.returncode == 0:
         PASSED.mkdir(parents=True, exist_ok=True)
         stamp.touch()
