@@ -11,7 +11,7 @@
 
 namespace kvasir {
 
-// Puts the place and the name of the prompt's section before the message, or else its option.
+// Begins the message with where the prompt was defined: its section's line and name, or --library.
 Status AboutPrompt(const NamedPrompt& prompt, const Status& status);
 
 // Joins the files. Each ends with a line end before the next begins.

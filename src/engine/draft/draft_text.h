@@ -1,8 +1,8 @@
 // DraftText: the end of one answer's text in the tokens of a draft that has its own tokenizer, and the
 // way back from the draft's guesses to the model's tokens.
 //
-// Only bytes cross. The model's control tokens are left out; with them, even a smaller model of the same
-// family guesses no better. Bytes that look like a control token stay text in both directions.
+// Only bytes cross. The model's control tokens are left out, because they do not raise the acceptance
+// rate, even within one family. Bytes that look like a control token stay text in both directions.
 //
 // If much text is new, such as a long prompt, the window gets only its end and the passage that this end
 // asks about (passage.h). When the window is full, it starts again from its newer half.
