@@ -174,6 +174,12 @@ class SqliteTest(BothDestinations, ImportCase):
         self.assertIn("Imported 0", self.imports(self.old, "--remove"))
         self.assertEqual(text_count(self.old), 0)
 
+    def test_an_empty_source_leads_to_the_list_of_folders(self):
+        with self.writer(self.old) as writer:
+            turn(writer)
+        self.assertNotIn("no responses", self.imports(self.old, "--remove"))
+        self.assertIn("no responses. Without a source, `kvasir import` lists", self.imports(self.old))
+
     def test_mistakes_are_refused_and_change_nothing(self):
         writer = self.writer(self.old)
         turn(writer)

@@ -93,6 +93,13 @@ class OneServerTest(PromptCase):
                 self.assertEqual(status_of(server, who, path), 404, path)
             self.assertEqual(status_of(server, who, model="all"), 200)
 
+    def test_others_are_told_about_groups_but_not_whether_it_exists(self):
+        server = self.server(*self.keys, *self.config("cache = team"))
+        hidden, unknown = (server.request("POST", "/v1/chat/completions", {"model": name, "messages": QUESTION}, key(RIVAL))[2]["error"]["message"]
+                           for name in ("handbook", "handbok"))
+        self.assertIn("needs a key with that group's cache=", hidden)
+        self.assertEqual(hidden.replace("handbook", "handbok"), unknown)
+
     def test_a_reload_warns_of_a_group_without_keys(self):
         server = self.server(*self.keys, *self.config("cache = rivals"))
         self.write_keys("keys", ANN)
