@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/strings.h"
+#include "base/unix_time.h"
 #include "store/node/node_commands.h"
 
 namespace kvasir {

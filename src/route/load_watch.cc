@@ -5,6 +5,7 @@
 #include <string>
 
 #include "route/metric_samples.h"
+#include "wire/frames.h"
 
 namespace kvasir {
 namespace {

@@ -7,6 +7,7 @@
 #include <span>
 #include <utility>
 
+#include "base/unix_time.h"
 #include "store/repair/pass.h"
 
 namespace kvasir {
