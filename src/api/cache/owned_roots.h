@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "api/served_model.h"
+#include "api/service.h"
 #include "api/stored/response_call.h"
 #include "kv/block_hash.h"
 #include "store/kv_erasure.h"
