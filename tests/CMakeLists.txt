@@ -44,19 +44,6 @@ endforeach()
 target_include_directories(simulation_test PRIVATE ${CMAKE_SOURCE_DIR})
 kvasir_compile_folders(simulation_test)
 
-# The GPU's kernels in an interpreter of PTX. Builds with sanitizers have no PTX.
-file(GLOB ptx_sources CONFIGURE_DEPENDS gpu/ptx/*.cc)
-set(ptx_tests ${ptx_sources})
-list(FILTER ptx_sources EXCLUDE REGEX "_test.cc$")
-list(FILTER ptx_tests INCLUDE REGEX "_test.cc$")
-add_library(kvasir_ptx STATIC ${ptx_sources})
-target_link_libraries(kvasir_ptx PUBLIC kvasir_flags kvasir_gpu)
-kvasir_compile_folders(kvasir_ptx)
-target_include_directories(kvasir_ptx PUBLIC ${CMAKE_SOURCE_DIR})
-kvasir_test(ptx_test SOURCES ${ptx_tests} LIBS kvasir_ptx kvasir_golden_model
-  MODELS WITHOUT asan tsan)
-kvasir_compile_folders(ptx_test)
-
 add_subdirectory(numa)
 if(CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64" AND NOT KVASIR_SANITIZE)
   add_subdirectory(avx512)

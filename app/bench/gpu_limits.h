@@ -3,10 +3,14 @@
 #define KVASIR_APP_BENCH_GPU_LIMITS_H_
 
 #include <cstddef>
+#include <span>
+#include <vector>
 
 #include "base/status.h"
 #include "bench/machine_limits.h"
 #include "gpu/device.h"
+#include "gpu/matrices.h"
+#include "gpu/products.h"
 #include "kernels/weights/format.h"
 
 namespace kvasir {
@@ -21,21 +25,22 @@ class GpuProduct {
   static StatusOr<GpuProduct> Create(gpu::Device& device, WeightFormat format, uint32_t out_rows,
                                      uint32_t cols, uint32_t rows, size_t memory_bytes);
 
-  // Seconds of `count` products.
-  double Time(size_t count);
-  size_t copies() const { return copies_; }
-  size_t matrix_bytes() const { return matrix_bytes_; }
+  std::span<const gpu::Products::Variant> variants() const { return products_.variants(); }
+  const gpu::Products::Variant& chosen() const { return products_.Choose(copies_[0], x_.rows); }
+  // The seconds of one product, in each of `repeats` graphs that go through all copies.
+  StatusOr<std::vector<double>> Time(const gpu::Products::Variant& variant, int repeats);
+  size_t matrix_bytes() const { return gpu::MatrixBytes(copies_[0]); }
 
  private:
-  explicit GpuProduct(gpu::Device& device) : device_(&device) {}
+  GpuProduct(gpu::Device& device, WeightFormat format, uint32_t rows)
+      : device_(&device), products_(device, format, rows) {}
 
   gpu::Device* device_;
-  WeightFormat format_ = WeightFormat::kF32;
-  gpu::Device::Memory weights_, activations_, out_;
-  gpu::ProductParams params_ = {};
-  size_t copies_ = 0;
-  size_t matrix_bytes_ = 0;
-  size_t next_ = 0;
+  gpu::Products products_;
+  gpu::Device::Memory memory_;
+  std::vector<gpu::Matrix> copies_;
+  gpu::Activations x_;
+  float* out_ = nullptr;
 };
 
 }  // namespace kvasir

@@ -6,6 +6,7 @@
 // than the last one when --memory says so.
 #include <algorithm>
 #include <cstring>
+#include <map>
 #include <nlohmann/json.hpp>
 #include <string>
 #include <vector>
@@ -115,6 +116,8 @@ struct Measurement {
   double gb_s = 0.0;        // Packed weights, once a product.
   double spread = 0.0;      // (slowest - fastest) / median.
   int undisturbed = 0;      // Repetitions that were; 0: all counted.
+  std::map<std::string, double> tiling_us =
+      {};  // On a GPU: the time of each kernel that it can choose.
 };
 
 // Copies of one matrix in panels.
@@ -342,6 +345,14 @@ class BenchKernelsCommand : public Command {
     return std::find(kinds.begin(), kinds.end(), kind) != kinds.end();
   }
 
+  Status TimeTilings(GpuProduct& product, Measurement& result) const {
+    for (const gpu::Products::Variant& variant : product.variants()) {
+      KV_ASSIGN_OR_RETURN(const std::vector<double> seconds, product.Time(variant, repeats_));
+      result.tiling_us[variant.kernel.name()] = Summarise(seconds).median_s * 1e6;
+    }
+    return OkStatus();
+  }
+
   // Products only. Each repetition goes through all copies of the matrix.
   StatusOr<int> RunOnGpu(const std::vector<WeightFormat>& formats, const std::vector<Shape>& shapes,
                          const std::vector<uint32_t>& row_counts, size_t memory) {
@@ -356,18 +367,15 @@ class BenchKernelsCommand : public Command {
           KV_ASSIGN_OR_RETURN(
               GpuProduct product,
               GpuProduct::Create(*device, format, shape.out_rows, shape.cols, rows, memory));
-          const double count = static_cast<double>(product.copies());
-          product.Time(1);
-          std::vector<double> seconds;
-          for (int i = 0; i < repeats_; ++i) {
-            seconds.push_back(product.Time(product.copies()) / count);
-          }
+          KV_ASSIGN_OR_RETURN(const std::vector<double> seconds,
+                              product.Time(product.chosen(), repeats_));
           const Timing timing = Summarise(seconds);
           const double macs = static_cast<double>(shape.out_rows) * shape.cols * rows;
           const double gmac_s = macs / timing.median_s * 1e-9;
           results.push_back({format, shape, rows, gmac_s, Share(gmac_s, limits_.int8_gmac_s),
                              static_cast<double>(product.matrix_bytes()) / timing.median_s * 1e-9,
                              timing.spread, 0});
+          if (json_) KV_RETURN_IF_ERROR(TimeTilings(product, results.back()));
         }
       }
     }
@@ -433,6 +441,7 @@ class BenchKernelsCommand : public Command {
                                  {"gb_s", m.gb_s},
                                  {"read_share", Share(m.gb_s, limits_.read_gb_s)},
                                  {"spread", m.spread}});
+      if (!m.tiling_us.empty()) json["kernels"].back()["tiling_us"] = m.tiling_us;
       if (undisturbed_) json["kernels"].back()["undisturbed"] = m.undisturbed;
     }
     json["others"] = Json::array();

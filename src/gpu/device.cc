@@ -1,6 +1,10 @@
 #include "gpu/device.h"
 
+#include <algorithm>
+#include <atomic>
 #include <cstdlib>
+#include <thread>
+#include <vector>
 
 #include "base/check.h"
 #include "base/standard_streams.h"
@@ -11,6 +15,17 @@ namespace kvasir::gpu {
 namespace {
 
 Status Unavailable(std::string text) { return MakeStatus(StatusCode::kUnavailable, text); }
+
+constexpr const char* kChooseAnother =
+    "choose another GPU with CUDA_VISIBLE_DEVICES, or use --device cpu";
+constexpr int kOverlappingDriver = 12030;
+
+const char* AdviceForCompiler(int error) {
+  if (error == kOutOfMemory) return "stop the programs that fill its memory";
+  if (error == kNoCompiler) return "install the driver's libnvidia-ptxjitcompiler.so.1";
+  return error == kUnsupportedPtxVersion ? "install a newer NVIDIA driver"
+                                         : "another NVIDIA driver may help";
+}
 
 // An address as the driver's functions take it.
 uint64_t AddressOf(const void* pointer) { return reinterpret_cast<uint64_t>(pointer); }
@@ -24,7 +39,7 @@ StatusOr<std::unique_ptr<Device>> Device::Open(DeviceKind kind) {
       "--device cpu");
 #else
   if (kind == DeviceKind::kSimulated) return Open(SimulatedDriver());
-  if (Ptx()[0] == '\0') {
+  if (!HasPtx()) {
     return Unavailable(
         "this kvasir was built without GPU kernels, because clang was missing; "
         "install clang and build again, or use --device cpu");
@@ -47,65 +62,95 @@ Status Device::Start() {
   if (error == 0) error = driver_->cuDeviceGetCount(&count);
   if (error != 0 || count == 0) {
     return Unavailable(
-        fmt::format("the NVIDIA driver finds no GPU ({}); check `nvidia-smi`, or use "
-                    "--device cpu",
+        fmt::format("the NVIDIA driver finds no GPU ({}); check `nvidia-smi` and "
+                    "CUDA_VISIBLE_DEVICES, or use --device cpu",
                     error == 0 ? "there is none" : ErrorText(error)));
   }
-  int device = 0;
-  char name[256] = {};
-  Check(driver_->cuDeviceGet(&device, 0), "cuDeviceGet");
-  Check(driver_->cuDeviceGetName(name, sizeof(name), device), "cuDeviceGetName");
+  // After the first error, no further call is made.
+  const auto call = [&](auto function, auto... arguments) {
+    if (error == 0) error = function(arguments...);
+  };
+  int device = 0, version = 0;
+  char name[256] = "the first GPU";
+  call(driver_->cuDriverGetVersion, &version);
+  call(driver_->cuDeviceGet, &device, 0);
+  call(driver_->cuDeviceGetName, name, int{sizeof(name)}, device);
   const auto attribute = [&](int which) {
     int value = 0;
-    Check(driver_->cuDeviceGetAttribute(&value, which, device), "cuDeviceGetAttribute");
-    return value;
+    call(driver_->cuDeviceGetAttribute, &value, which, device);
+    return static_cast<uint32_t>(value);
   };
-  const int major = attribute(kMajorCapability);
-  multiprocessor_count_ = static_cast<uint32_t>(attribute(kMultiprocessorCount));
+  const uint32_t major = attribute(kMajorCapability), minor = attribute(kMinorCapability);
+  multiprocessor_count_ = attribute(kMultiprocessorCount);
+  max_shared_bytes_ = attribute(kMaxSharedBytes);
   is_integrated_ = attribute(kIntegrated) != 0;
+  is_hopper_ = major == 9 && minor == 0 && version >= kOverlappingDriver;
   name_ = name;
-  if (major < 8) {
+  if (error == 0 && major < 8) {
     return Unavailable(
-        fmt::format("{} has compute capability {}.{}, and 8.0 (Ampere) or newer is "
-                    "needed; use --device cpu",
-                    name_, major, attribute(kMinorCapability)));
+        fmt::format("{} has compute capability {}.{}, and 8.0 (Ampere) or newer is needed; {}",
+                    name_, major, minor, kChooseAnother));
   }
   // It is never released, so that it stays valid for threads that have set it.
-  error = driver_->cuDevicePrimaryCtxRetain(&context_, device);
-  if (error != 0) return Unavailable(fmt::format("{}: {}", name_, ErrorText(error)));
+  call(driver_->cuDevicePrimaryCtxRetain, &context_, device);
+  call(driver_->cuCtxSetCurrent, context_);
   for (void** stream : {&stream_, &copy_stream_}) {
-    Check(driver().cuStreamCreate(stream, /*flags: does not wait for the default stream*/ 1),
-          "cuStreamCreate");
+    call(driver_->cuStreamCreate, stream, /*flags: does not wait for the default stream*/ 1u);
   }
-  Check(driver().cuEventCreate(&copied_, /*flags: no time is taken*/ 2), "cuEventCreate");
-  return LoadKernels();
+  call(driver_->cuEventCreate, &copied_, /*flags: no time is taken*/ 2u);
+  if (error == 0) return OkStatus();
+  return Unavailable(
+      fmt::format("{} cannot be used: {}; {}", name_, ErrorText(error), kChooseAnother));
 }
 
-Status Device::LoadKernels() {
-  void* module = nullptr;
+Status Device::Compile(KernelCode& kernel) const {
+  const std::string ptx = PtxOfKernel(kernel.name, is_hopper_);
   char log[8192] = {};
   int options[] = {kErrorLog, kErrorLogBytes};
   void* values[] = {log, reinterpret_cast<void*>(sizeof(log) - 1)};
-  const int error = driver().cuModuleLoadDataEx(&module, Ptx(), 2, options, values);
-  if (error != 0) {
-    return Unavailable(fmt::format(
-        "{} does not accept Kvasir's kernels: {}; a newer NVIDIA driver may help{}{}", name_,
-        ErrorText(error), log[0] == '\0' ? "" : ". The driver's compiler says:\n", log));
+  void* function = nullptr;
+  int error = driver().cuModuleLoadDataEx(&kernel.module, ptx.c_str(), 2, options, values);
+  if (error == 0)
+    error = driver().cuModuleGetFunction(&function, kernel.module, kernel.name.c_str());
+  if (error == 0) {
+    error = driver().cuFuncSetAttribute(function, kMaxDynamicSharedBytes,
+                                        static_cast<int>(max_shared_bytes_));
   }
-  size_t i = 0;
-  const auto add = [&](const char* name, uint32_t warps, size_t param_bytes) {
-    Kernel& kernel = kernels_[i++];
-    kernel.warps = warps;
-    kernel.param_bytes = param_bytes;
-    Check(driver().cuModuleGetFunction(&kernel.function, module, name), name);
+  // Kernels can share a multiprocessor only if they divide its memory alike.
+  if (error == 0) error = driver().cuFuncSetAttribute(function, kSharedPercent, 100);
+  if (error != 0) {
+    return Unavailable(fmt::format("{} cannot load the kernel {}: {}; {}, or use --device cpu{}{}",
+                                   name_, kernel.name, ErrorText(error), AdviceForCompiler(error),
+                                   log[0] == '\0' ? "" : ". The driver's compiler says:\n", log));
+  }
+  kernel.function = function;
+  return OkStatus();
+}
+
+Status Device::CompileKernels() {
+  std::vector<KernelCode*> missing;
+  for (auto& [name, kernel] : kernels_) {
+    if (kernel.function == nullptr) missing.push_back(&kernel);
+  }
+  // Unless the driver has cached them, some kernels take a second.
+  std::vector<Status> results(missing.size());
+  std::atomic<size_t> next = 0;
+  const auto compile = [&] {
+    for (size_t i = next++; i < missing.size(); i = next++) results[i] = Compile(*missing[i]);
   };
-#define KVASIR_GPU_ADD(name, Params, warps, function) add(#name, warps, sizeof(Params));
-  KVASIR_GPU_KERNELS(KVASIR_GPU_ADD)
-#undef KVASIR_GPU_ADD
+  std::vector<std::jthread> threads;
+  const size_t count = std::min<size_t>(missing.size(), std::thread::hardware_concurrency());
+  while (threads.size() + 1 < count) threads.emplace_back(compile);
+  compile();
+  threads.clear();
+  for (const Status& result : results) KV_RETURN_IF_ERROR(result);
   return OkStatus();
 }
 
 Device::~Device() {
+  for (const auto& [name, kernel] : kernels_) {
+    if (kernel.module != nullptr) driver().cuModuleUnload(kernel.module);
+  }
   if (copied_ != nullptr) driver().cuEventDestroy_v2(copied_);
   for (void* stream : {stream_, copy_stream_}) {
     if (stream != nullptr) driver().cuStreamDestroy_v2(stream);
@@ -207,15 +252,31 @@ bool Device::copies_aside_ended() const {
   return error == 0;
 }
 
-void Device::LaunchBytes(KernelId kernel, uint32_t blocks_x, uint32_t blocks_y, const void* params,
-                         size_t size) {
-  const Kernel& found = kernels_[static_cast<size_t>(kernel)];
-  KV_CHECK_EQ(size, found.param_bytes);
+void Device::LaunchBytes(const KernelCode& kernel, Grid grid, const void* params) {
+  KV_CHECK(kernel.function != nullptr);
   void* arguments[] = {const_cast<void*>(params)};
-  Check(driver().cuLaunchKernel(found.function, blocks_x, blocks_y, 1, found.warps * 32, 1, 1, 0,
-                                stream_, arguments, nullptr),
-        "cuLaunchKernel");
-  ++launch_count_;
+  recorded_.has_value() ? recorded_->push_back(&kernel) : CountLaunches(std::array{&kernel});
+  if (!is_hopper_) {
+    return Check(
+        driver().cuLaunchKernel(kernel.function, grid.blocks_x, grid.blocks_y, 1, 32 * grid.warps,
+                                1, 1, grid.shared_bytes, stream_, arguments, nullptr),
+        kernel.name.c_str());
+  }
+  LaunchAttribute overlaps = {kMayOverlap, {1}};
+  const LaunchConfig config = {{grid.blocks_x, grid.blocks_y, 1},
+                               {32 * grid.warps, 1, 1},
+                               grid.shared_bytes,
+                               stream_,
+                               &overlaps,
+                               1};
+  Check(driver().cuLaunchKernelEx(&config, kernel.function, arguments, nullptr),
+        kernel.name.c_str());
+}
+
+void Device::CountLaunches(std::span<const KernelCode* const> kernels) {
+  launch_count_ += kernels.size();
+  if (listed_ == nullptr) return;
+  for (const KernelCode* const kernel : kernels) listed_->insert(kernel->name);
 }
 
 void Device::Synchronize() {
@@ -226,7 +287,7 @@ void Device::Synchronize() {
 Device::Graph& Device::Graph::operator=(Graph&& other) noexcept {
   std::swap(device_, other.device_);
   std::swap(executable_, other.executable_);
-  std::swap(launch_count_, other.launch_count_);
+  std::swap(kernels_, other.kernels_);
   return *this;
 }
 
@@ -236,7 +297,7 @@ Device::Graph::~Graph() {
 
 void Device::BeginRecording() {
   ++allocation_count_;
-  launches_before_recording_ = launch_count_;
+  recorded_.emplace();
   Check(driver().cuStreamBeginCapture_v2(stream_, /*mode: this thread*/ 1), "cuStreamBeginCapture");
 }
 
@@ -245,8 +306,7 @@ StatusOr<Device::Graph> Device::EndRecording() {
   Check(driver().cuStreamEndCapture(stream_, &recorded), "cuStreamEndCapture");
   Graph graph;
   graph.device_ = this;
-  graph.launch_count_ = launch_count_ - launches_before_recording_;
-  launch_count_ = launches_before_recording_;
+  graph.kernels_ = *std::exchange(recorded_, std::nullopt);
   int error = driver().cuGraphInstantiateWithFlags(&graph.executable_, recorded, 0);
   Check(driver().cuGraphDestroy(recorded), "cuGraphDestroy");
   // Otherwise the first launch would allocate the graph's memory on the device.
@@ -262,7 +322,7 @@ StatusOr<Device::Graph> Device::EndRecording() {
 void Device::Launch(const Graph& graph) {
   Check(driver().cuGraphLaunch(graph.executable_, stream_), "cuGraphLaunch");
   ++graph_launch_count_;
-  launch_count_ += graph.launch_count_;
+  CountLaunches(graph.kernels_);
 }
 
 }  // namespace kvasir::gpu

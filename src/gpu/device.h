@@ -1,4 +1,4 @@
-// Device: a GPU that runs Kvasir's kernels (gpu/kernel_list.h).
+// Device: a GPU that runs Kvasir's kernels (gpu/kernels).
 //
 // DeviceKind::kSimulated runs the same kernels and the same calls on this machine's processor, and gives
 // the same bits. It is for tests, and for developing without a GPU.
@@ -11,21 +11,47 @@
 #ifndef KVASIR_GPU_DEVICE_H_
 #define KVASIR_GPU_DEVICE_H_
 
-#include <array>
 #include <cstddef>
 #include <cstdint>
+#include <map>
 #include <memory>
+#include <optional>
+#include <set>
+#include <span>
 #include <string>
+#include <string_view>
 #include <utility>
+#include <vector>
 
 #include "base/status.h"
-#include "gpu/kernel_list.h"
 
 namespace kvasir::gpu {
 
 enum class DeviceKind : uint8_t { kGpu, kSimulated };
 
 struct Driver;
+
+struct KernelCode {
+  std::string name;
+  void* module = nullptr;
+  void* function = nullptr;  // Null until it is compiled.
+};
+
+// A kernel that takes these parameters. It belongs to a Device.
+template <typename Params>
+struct Kernel {
+  const KernelCode* code = nullptr;
+
+  const std::string& name() const { return code->name; }
+};
+
+// REQUIRES: blocks_y <= 65,535, which is less than the rows of the largest step.
+struct Grid {
+  uint32_t blocks_x;
+  uint32_t blocks_y;
+  uint32_t warps;
+  uint32_t shared_bytes;
+};
 
 class Device {
  public:
@@ -43,6 +69,17 @@ class Device {
   // Whether its memory is the machine's. free_bytes() then counts the page cache as used.
   bool is_integrated() const { return is_integrated_; }
   uint32_t multiprocessor_count() const { return multiprocessor_count_; }
+  uint32_t max_shared_bytes() const { return max_shared_bytes_; }  // For one block.
+  // Compute capability 9.0, with a driver that can overlap the kernels of a graph.
+  bool is_hopper() const { return is_hopper_; }
+
+  // The driver compiles only the kernels that are asked for. Each can be launched after the next
+  // call of CompileKernels, which returns kUnavailable with the remedy if the driver fails.
+  template <typename Params>
+  Kernel<Params> Require(std::string_view name) {
+    return {&kernels_.try_emplace(std::string(name), KernelCode{std::string(name)}).first->second};
+  }
+  Status CompileKernels();
 
   // A piece of memory, freed with this object. Must not outlive the Device.
   class Memory {
@@ -77,11 +114,9 @@ class Device {
   void WaitForCopiesAside();
   bool copies_aside_ended() const;
 
-  // Runs a kernel with blocks_x * blocks_y blocks. REQUIRES: blocks_y <= 65,535, which is less than the
-  // rows of the largest step.
   template <typename Params>
-  void Launch(KernelId kernel, uint32_t blocks_x, uint32_t blocks_y, const Params& params) {
-    LaunchBytes(kernel, blocks_x, blocks_y, &params, sizeof(params));
+  void Launch(Kernel<Params> kernel, Grid grid, const Params& params) {
+    LaunchBytes(*kernel.code, grid, &params);
   }
   void Synchronize();
 
@@ -96,7 +131,7 @@ class Device {
     friend class Device;
     const Device* device_ = nullptr;
     void* executable_ = nullptr;
-    uint64_t launch_count_ = 0;
+    std::vector<const KernelCode*> kernels_;
   };
   // Kernels that are launched between the two calls are recorded instead of run. kResourceExhausted if the
   // device has no memory for the graph.
@@ -104,6 +139,8 @@ class Device {
   StatusOr<Graph> EndRecording();
   void Launch(const Graph& graph);
 
+  // From now on, each launch adds its kernel's name to `names`. Null ends that.
+  void ListLaunches(std::set<std::string>* names) { listed_ = names; }
   // Kernels that were launched, those of graphs included.
   uint64_t launch_count() const { return launch_count_; }
   uint64_t wait_count() const { return wait_count_; }  // Calls of Synchronize.
@@ -112,36 +149,33 @@ class Device {
   uint64_t graph_launch_count() const { return graph_launch_count_; }
 
  private:
-  struct Kernel {
-    void* function = nullptr;
-    uint32_t warps = 0;
-    size_t param_bytes = 0;
-  };
-
   Device() = default;
   // The driver, which knows a context for each thread: the first call of a thread sets it.
   const Driver& driver() const;
   Status Start();
-  Status LoadKernels();
-  void LaunchBytes(KernelId kernel, uint32_t blocks_x, uint32_t blocks_y, const void* params,
-                   size_t size);
+  Status Compile(KernelCode& kernel) const;
+  void LaunchBytes(const KernelCode& kernel, Grid grid, const void* params);
+  void CountLaunches(std::span<const KernelCode* const> kernels);
   void Check(int error, const char* what) const;
   std::string ErrorText(int error) const;
 
   const Driver* driver_ = nullptr;
   std::string name_;
   bool is_integrated_ = false;
+  bool is_hopper_ = false;
   uint32_t multiprocessor_count_ = 0;
+  uint32_t max_shared_bytes_ = 0;
   void* context_ = nullptr;
   void* stream_ = nullptr;
   void* copy_stream_ = nullptr;
   void* copied_ = nullptr;  // The point in copy_stream_ that stream_ waits for.
-  std::array<Kernel, static_cast<size_t>(KernelId::kCount)> kernels_;
+  std::map<std::string, KernelCode> kernels_;
   uint64_t launch_count_ = 0;
   uint64_t wait_count_ = 0;
   uint64_t allocation_count_ = 0;
   uint64_t graph_launch_count_ = 0;
-  uint64_t launches_before_recording_ = 0;
+  std::optional<std::vector<const KernelCode*>> recorded_;  // While a graph is recorded.
+  std::set<std::string>* listed_ = nullptr;
 };
 
 }  // namespace kvasir::gpu

@@ -4,29 +4,35 @@
 
 #include <cstdlib>
 #include <memory>
-#include <span>
 #include <string_view>
 
-#include "base/check.h"
 #include "gpu/device.h"
+#include "gpu/driver.h"
 
 namespace kvasir::gpu {
 
-inline std::unique_ptr<Device> DeviceForTest() {
+inline const Driver& DriverForTest() {
   const char* const wanted = std::getenv("KVASIR_GPU");
   const bool real = wanted != nullptr && std::string_view(wanted) == "1";
-  auto device = Device::Open(real ? DeviceKind::kGpu : DeviceKind::kSimulated);
-  KV_CHECK(device.ok());
-  return *std::move(device);
+  return real ? *LoadDriver().value() : SimulatedDriver();
 }
 
-// A copy of `bytes` on the device.
-inline Device::Memory OnDevice(Device& device, std::span<const std::byte> bytes) {
-  auto memory = device.Allocate(bytes.size());
-  KV_CHECK(memory.ok());
-  device.Copy(memory->data(), bytes.data(), bytes.size());
-  device.Synchronize();
-  return *std::move(memory);
+inline std::unique_ptr<Device> DeviceForTest() { return Device::Open(DriverForTest()).value(); }
+
+// The same device, posing as a card of compute capability 8.6 with 99 KB of shared memory.
+inline std::unique_ptr<Device> SmallDeviceForTest() {
+  static const Driver driver = [] {
+    Driver small = DriverForTest();
+    small.cuDeviceGetAttribute = [](int* value, int attribute, int device) {
+      const int error = DriverForTest().cuDeviceGetAttribute(value, attribute, device);
+      if (attribute == kMajorCapability) *value = 8;
+      if (attribute == kMinorCapability) *value = 6;
+      if (attribute == kMaxSharedBytes) *value = 99 << 10;
+      return error;
+    };
+    return small;
+  }();
+  return Device::Open(driver).value();
 }
 
 }  // namespace kvasir::gpu

@@ -22,6 +22,7 @@ StatusOr<Driver> Load() {
   };
 #define KVASIR_FIND(name) find(#name, driver.name)
   KVASIR_FIND(cuInit);
+  KVASIR_FIND(cuDriverGetVersion);
   KVASIR_FIND(cuGetErrorString);
   KVASIR_FIND(cuDeviceGetCount);
   KVASIR_FIND(cuDeviceGet);
@@ -32,6 +33,8 @@ StatusOr<Driver> Load() {
   KVASIR_FIND(cuMemGetInfo_v2);
   KVASIR_FIND(cuModuleLoadDataEx);
   KVASIR_FIND(cuModuleGetFunction);
+  KVASIR_FIND(cuModuleUnload);
+  KVASIR_FIND(cuFuncSetAttribute);
   KVASIR_FIND(cuMemAlloc_v2);
   KVASIR_FIND(cuMemFree_v2);
   KVASIR_FIND(cuMemHostAlloc);
@@ -53,13 +56,14 @@ StatusOr<Driver> Load() {
   KVASIR_FIND(cuGraphExecDestroy);
   KVASIR_FIND(cuGraphDestroy);
   KVASIR_FIND(cuLaunchKernel);
-#undef KVASIR_FIND
   if (missing != nullptr) {
     return MakeStatus(StatusCode::kUnavailable,
                       "the NVIDIA driver is too old: it has no {}; version 470 or newer "
                       "is needed",
                       missing);
   }
+  KVASIR_FIND(cuLaunchKernelEx);
+#undef KVASIR_FIND
   return driver;
 }
 

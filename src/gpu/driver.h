@@ -2,7 +2,7 @@
 //
 // LoadDriver finds them in libcuda.so.1, which comes with the driver, so that the program needs no CUDA
 // toolkit to build or to run. SimulatedDriver has functions of the same meaning that run the kernels'
-// C++ form on this machine's processor.
+// C++ form on this machine's processor (gpu/emulator).
 //
 // Only device.cc calls them. Thread: constant tables.
 #ifndef KVASIR_GPU_DRIVER_H_
@@ -10,7 +10,6 @@
 
 #include <cstddef>
 #include <cstdint>
-#include <functional>
 
 #include "base/status.h"
 
@@ -21,6 +20,11 @@ inline constexpr int kMultiprocessorCount = 16;
 inline constexpr int kIntegrated = 18;
 inline constexpr int kMajorCapability = 75;
 inline constexpr int kMinorCapability = 76;
+inline constexpr int kMaxSharedBytes = 97;  // For a block that asks for them.
+
+// Attributes for cuFuncSetAttribute.
+inline constexpr int kMaxDynamicSharedBytes = 8;
+inline constexpr int kSharedPercent = 9;  // Of the memory that is otherwise the L1 cache.
 
 // Options of cuModuleLoadDataEx: a buffer for the compiler's messages, and its size.
 inline constexpr int kErrorLog = 5;
@@ -31,11 +35,31 @@ constexpr bool IsValidGrid(uint32_t x, uint32_t y) {
   return x >= 1 && x <= 0x7FFFFFFF && y >= 1 && y <= 65535;
 }
 
+// Errors.
+inline constexpr int kOutOfMemory = 2;
+inline constexpr int kNoCompiler = 221;
+inline constexpr int kUnsupportedPtxVersion = 222;
 inline constexpr int kNotReady = 600;  // What cuStreamQuery returns while the stream has work.
+
+// The arguments of cuLaunchKernelEx.
+inline constexpr int kMayOverlap =
+    6;  // An attribute: the kernel may start before the last one ends.
+struct LaunchAttribute {
+  int id;
+  alignas(8) int value[16];
+};
+struct LaunchConfig {
+  unsigned grid[3], block[3];
+  unsigned shared_bytes;
+  void* stream;
+  LaunchAttribute* attributes;
+  unsigned attribute_count;
+};
 
 // Errors are numbers; 0 is success. Addresses of the device are 64 bits wide.
 struct Driver {
   int (*cuInit)(unsigned flags);
+  int (*cuDriverGetVersion)(int* version);
   int (*cuGetErrorString)(int error, const char** text);
   int (*cuDeviceGetCount)(int* count);
   int (*cuDeviceGet)(int* device, int ordinal);
@@ -47,6 +71,8 @@ struct Driver {
   int (*cuModuleLoadDataEx)(void** module, const void* ptx, unsigned option_count, int* options,
                             void** values);
   int (*cuModuleGetFunction)(void** function, void* module, const char* name);
+  int (*cuModuleUnload)(void* module);
+  int (*cuFuncSetAttribute)(void* function, int attribute, int value);
   int (*cuMemAlloc_v2)(uint64_t* address, size_t size);
   int (*cuMemFree_v2)(uint64_t address);
   int (*cuMemHostAlloc)(void** address, size_t size, unsigned flags);
@@ -70,13 +96,13 @@ struct Driver {
   int (*cuLaunchKernel)(void* function, unsigned grid_x, unsigned grid_y, unsigned grid_z,
                         unsigned block_x, unsigned block_y, unsigned block_z, unsigned shared_bytes,
                         void* stream, void** params, void** extra);
+  // Null in old drivers.
+  int (*cuLaunchKernelEx)(const LaunchConfig* config, void* function, void** params, void** extra);
 };
 
 // kUnavailable if there is no driver, or one that lacks a function.
 StatusOr<const Driver*> LoadDriver();
 const Driver& SimulatedDriver();
-// For tests that give the simulated driver another cuLaunchKernel. Returns an error of the driver.
-int QueueOnSimulatedStream(void* stream, std::function<void()> work);
 
 }  // namespace kvasir::gpu
 

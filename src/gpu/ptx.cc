@@ -1,5 +1,9 @@
 #include "gpu/ptx.h"
 
+#include <fmt/format.h>
+
+#include "base/strings.h"
+
 namespace kvasir::gpu {
 namespace {
 
@@ -11,8 +15,25 @@ constexpr EmbeddedFile kFiles[] = {
 #include <ptx.inc>
 };
 
+// Kernels call no functions, and share only this array. So the text of one is complete by itself.
+constexpr std::string_view kDeclarations =
+    ".address_size 64\n.extern .shared .align 1024 .b8 shared_memory[];\n";
+
 }  // namespace
 
-const char* Ptx() { return kFiles[0].text; }
+bool HasPtx() { return kFiles[0].text[0] != 0; }
+
+std::string PtxOfKernel(std::string_view name, bool for_hopper) {
+  std::string ptx = for_hopper ? ".version 8.0\n.target sm_90a\n" : ".version 7.4\n.target sm_80\n";
+  ptx += kDeclarations;
+  const std::string head = fmt::format(".visible .entry {}(", name);
+  for (const EmbeddedFile& file : kFiles) {
+    const std::string_view text = file.text;
+    const size_t begin = text.find(head);
+    if (begin == std::string_view::npos) continue;
+    ptx += text.substr(begin, text.find("\n}", begin) + 2 - begin);
+  }
+  return for_hopper ? ReplaceAll(ptx, "//hopper ", "") : ptx;
+}
 
 }  // namespace kvasir::gpu

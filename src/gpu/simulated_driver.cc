@@ -3,6 +3,7 @@
 // result too early.
 #include <unistd.h>
 
+#include <atomic>
 #include <cstdlib>
 #include <cstring>
 #include <deque>
@@ -12,14 +13,15 @@
 #include <vector>
 
 #include "base/check.h"
+#include "base/rng.h"
+#include "base/standard_streams.h"
 #include "gpu/driver.h"
-#include "gpu/simulated.h"
+#include "gpu/emulator/kernel_tables.h"
 
 namespace kvasir::gpu {
 namespace {
 
 constexpr int kInvalidValue = 1;
-constexpr int kOutOfMemory = 2;
 constexpr int kInvalidContext = 201;
 constexpr int kNotFound = 500;
 
@@ -75,26 +77,61 @@ int GetMemory(size_t* free, size_t* total) {
   return 0;
 }
 
-int Launch(void* function, unsigned grid_x, unsigned grid_y, unsigned, unsigned, unsigned, unsigned,
-           unsigned, void* stream, void** params, void**) {
-  if (!IsValidGrid(grid_x, grid_y)) return kInvalidValue;
+// Every kernel is a module of its own.
+struct Function {
+  const emulator::Kernel* kernel = nullptr;
+  unsigned max_shared_bytes = 48 << 10;
+};
+
+int GetFunction(void** function, void* module, const char* name) {
+  for (const emulator::Kernel* kernel : emulator::kKernelTables) {
+    for (; kernel->name != nullptr; ++kernel) {
+      if (std::strcmp(kernel->name, name) != 0) continue;
+      static_cast<Function*>(module)->kernel = kernel;
+      return *function = module, 0;
+    }
+  }
+  return kNotFound;
+}
+
+int GetAttribute(int* value, int attribute, int /*device*/) {
+  *value = attribute == kIntegrated            ? 1
+           : attribute == kMultiprocessorCount ? 4
+           : attribute == kMajorCapability     ? 8
+           : attribute == kMaxSharedBytes      ? 227 << 10
+                                               : 0;
+  return 0;
+}
+
+int Launch(void* function, unsigned grid_x, unsigned grid_y, unsigned, unsigned threads, unsigned,
+           unsigned, unsigned shared_bytes, void* stream, void** params, void**) {
+  const auto [kernel, max_shared_bytes] = *static_cast<const Function*>(function);
+  if (!IsValidGrid(grid_x, grid_y) || threads > kernel->max_threads ||
+      shared_bytes > max_shared_bytes) {
+    return kInvalidValue;
+  }
   // The real driver copies the parameters, too: the caller's may be gone when a graph runs.
   struct Params {
     alignas(16) std::byte bytes[512];
   };
-  const auto* const kernel = static_cast<const SimulatedKernel*>(function);
   Params copy = {};
   KV_CHECK_LE(kernel->param_bytes, sizeof(copy));
   std::memcpy(copy.bytes, params[0], kernel->param_bytes);
-  return Put(stream, [=] {
-    for (unsigned y = 0; y < grid_y; ++y) {
-      for (unsigned x = 0; x < grid_x; ++x) RunSimulatedBlock(*kernel, copy.bytes, x, y);
-    }
+  return Put(stream, [=, kernel = kernel] {
+    // A step has the same number of launches each time, so a plain count might repeat its variants.
+    static std::atomic<uint64_t> launches = 0;
+    const auto variant = static_cast<uint32_t>(Mix64(++launches));
+    const char* const fault =
+        emulator::Run({kernel, copy.bytes, {grid_x, grid_y}, threads, shared_bytes, variant});
+    if (fault == nullptr) return;
+    WriteLastWords({"kvasir: in the simulated kernel ", kernel->name, ", ", fault, "\n"});
+    std::abort();
   });
 }
 
 constexpr Driver kDriver = {
     .cuInit = [](unsigned) { return 0; },
+    .cuDriverGetVersion = [](int* version) { return *version = 11040, 0; },
     .cuGetErrorString =
         [](int error, const char** text) {
           *text = error == kOutOfMemory ? "out of memory"
@@ -108,21 +145,19 @@ constexpr Driver kDriver = {
         [](char* name, int size, int) {
           return std::strncpy(name, "the simulated GPU", static_cast<size_t>(size)), 0;
         },
-    .cuDeviceGetAttribute =
-        [](int* value, int attribute, int) {
-          if (attribute == kIntegrated) return *value = 1, 0;
-          return *value = attribute == kMultiprocessorCount ? 4 : 9, 0;
-        },
+    .cuDeviceGetAttribute = GetAttribute,
     .cuDevicePrimaryCtxRetain = [](void** context, int) { return *context = &the_context, 0; },
     .cuCtxSetCurrent = [](void* context) { return current_context = context, 0; },
     .cuMemGetInfo_v2 = GetMemory,
     .cuModuleLoadDataEx = [](void** module, const void*, unsigned, int*,
-                             void**) { return *module = nullptr, 0; },
-    .cuModuleGetFunction =
-        [](void** function, void*, const char* name) {
-          const SimulatedKernel* const kernel = FindSimulatedKernel(name);
-          *function = const_cast<SimulatedKernel*>(kernel);
-          return kernel == nullptr ? kNotFound : 0;
+                             void**) { return *module = new Function, 0; },
+    .cuModuleGetFunction = GetFunction,
+    .cuModuleUnload = [](void* module) { return delete static_cast<Function*>(module), 0; },
+    .cuFuncSetAttribute =
+        [](void* function, int attribute, int value) {
+          if (attribute != kMaxDynamicSharedBytes) return 0;
+          return static_cast<Function*>(function)->max_shared_bytes = static_cast<unsigned>(value),
+                 0;
         },
     .cuMemAlloc_v2 =
         [](uint64_t* address, size_t size) {
@@ -193,12 +228,11 @@ constexpr Driver kDriver = {
         [](void* executable) { return delete static_cast<std::vector<Work>*>(executable), 0; },
     .cuGraphDestroy = [](void* graph) { return delete static_cast<std::vector<Work>*>(graph), 0; },
     .cuLaunchKernel = Launch,
+    .cuLaunchKernelEx = nullptr,
 };
 
 }  // namespace
 
 const Driver& SimulatedDriver() { return kDriver; }
-
-int QueueOnSimulatedStream(void* stream, Work work) { return Put(stream, std::move(work)); }
 
 }  // namespace kvasir::gpu

@@ -81,6 +81,10 @@ struct Batch {
   }
 };
 
+// Sequences of the batch in an order that puts those together which begin with the same blocks of
+// KV group 0 (depth-first in the tree of their prefixes). O(n log n) comparisons of block tables.
+void OrderByPrefix(const Batch& batch, std::vector<uint32_t>& order);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_MODEL_BATCH_H_

@@ -385,6 +385,16 @@ std::vector<BoundPart> Weights::Bind(const ModelConfig& config) const {
   return bound;
 }
 
+Weights Weights::Excerpt(std::span<const BoundPart> parts) const {
+  Weights excerpt;
+  excerpt.layers_ = {0, 1};
+  for (const BoundPart& part : parts) excerpt.parts_.push_back(part.weights);
+  excerpt.token_embedding_ = token_embedding_;
+  excerpt.head_ = head_;
+  excerpt.output_norm_ = output_norm_;
+  return excerpt;
+}
+
 size_t Weights::step_bytes(uint32_t rows) const {
   double unread = 0.0;
   for (const auto& [share, bytes] : expert_bytes_) {

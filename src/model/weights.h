@@ -138,6 +138,9 @@ class Weights {
   // weights were loaded for an equal configuration.
   std::vector<BoundPart> Bind(const ModelConfig& config) const;
 
+  // The weights of a model whose only layer has these parts. They refer to this object's memory.
+  Weights Excerpt(std::span<const BoundPart> parts) const;
+
   // The other layers' matrices have shapes but no bytes, so that a runner chooses its forms of
   // arithmetic as for the whole model. The same holds for the embedding and the head, unless
   // layers().has_head().

@@ -30,16 +30,22 @@ class GpuTest(unittest.TestCase):
         need(SMOLLM2)
 
     def test_cpu_and_gpu_use_the_kv_of_each_other(self):
+        self.exchange_kv()
+
+    def test_they_do_so_with_fast(self):
+        self.exchange_kv("--fast")
+
+    def exchange_kv(self, *flags):
         with tempfile.TemporaryDirectory() as folder:
             first = {}
             for device, other in (("simulated", "cpu"), ("cpu", "simulated")):
                 prompt = f"{device}: {PROMPT}"
-                with Server(slim_model(), "--kv-disk", folder, "--device", device) as server:
+                with Server(slim_model(), "--kv-disk", folder, "--device", device, *flags) as server:
                     first[device], cached = ask(server, prompt)
                     self.assertEqual(cached["disk"], 0)
                     server.terminate()
                     server.process.wait(30)
-                with Server(slim_model(), "--kv-disk", folder, "--device", other) as server:
+                with Server(slim_model(), "--kv-disk", folder, "--device", other, *flags) as server:
                     wait_until(lambda: server.post("/v1/kv/find", {"prompt": prompt})["cached_tokens"]["disk"] >= 16,
                                "the saved KV")
                     again, cached = ask(server, prompt)

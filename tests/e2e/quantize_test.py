@@ -128,11 +128,12 @@ class QuantizeTest(TinyModelTest):
         ordered = [sizes[kind] for kind in ("F16", "Q8_0", "Q6_K", "Q4_K_M", "Q4_K", "Q4_0")]
         self.assertEqual(ordered, sorted(ordered, reverse=True))
 
-    def test_r8_is_for_the_layers_and_for_cpus(self):
+    def test_r8_is_for_the_layers_on_both_devices(self):
         report = json.loads(self.works("quantize", self.model, self.at("out.gguf"), "R8", "--json").stdout)
         self.assertEqual({name: each["tensors"] for name, each in report["formats"].items()}, {"F32": 17, "Q8_0": 9, "R8": 48})
         self.assertEqual(report["fallbacks"], [{"wanted": "R8", "format": "Q8_0", "row_values": 288, "tensors": 8}])
-        self.fails("logits", self.at("out.gguf"), "--tokens", "1,2", "--device", "simulated", says=("R8", "use Q8_0, or --device cpu"))
+        command = ("logits", self.at("out.gguf"), "--tokens", "1,2")
+        self.assertEqual(self.works(*command, "--device", "simulated").stdout, self.works(*command).stdout)
 
     def test_which_tensor_gets_what(self):
         report = json.loads(self.works("quantize", self.model, self.at("out.gguf"), "Q4_K_M", "--json").stdout)

@@ -57,20 +57,19 @@ class R8KvTest(ProgramTest):
                     for top, expected in zip(first["top_logprobs"], case["steps"][0], strict=True):
                         self.assertAlmostEqual(top["logprob"], expected, delta=0.1)
 
-    def test_a_gpu_and_a_mix_are_refused_with_advice(self):
+    def test_a_mix_is_refused_with_advice(self):
         command = ("logits", self.family("llama"), "--tokens", "3")
-        self.fails(*command, "--kv-type", "r8", "--device", "simulated", says=("GPU", "r8", "--device cpu"))
         self.fails(*command, "--kv-type", "k=r8,v=int8", says=("--kv-type", "k=int8,v=int4"))
 
-    def test_with_fast_a_gpu_starts_without_both_types(self):
+    def test_fast_means_the_same_on_a_gpu(self):
         hub = Hub()
         self.addCleanup(hub.close)
         hub.repos = {("o/tiny", "main"): tiny_folder()}
         env = clean_environment(HOME=str(self.work), HF_ENDPOINT=hub.url("/"), no_proxy="*")
         command = ("logits", "o/tiny", "--tokens", "5,9,17")
         result = self.works(*command, "--fast", "--device", "simulated", env=env)
-        self.assertEqual(result.stdout, self.works(*command, env=env).stdout)
-        self.assertIn(b"--fast has no effect", result.stderr)
+        self.assertEqual(result.stdout, self.works(*command, "--fast", env=env).stdout)
+        self.assertNotEqual(result.stdout, self.works(*command, env=env).stdout)
 
 
 if __name__ == "__main__":

@@ -6,7 +6,6 @@
 #include <unistd.h>
 
 #include <algorithm>
-#include <bit>
 #include <filesystem>
 #include <fstream>
 #include <memory>
@@ -18,6 +17,7 @@
 #include "base/rng.h"
 #include "gguf/tiny_model_for_test.h"
 #include "gpu/device_for_test.h"
+#include "gpu/kernel_trial.h"
 #include "model/cpu/runner.h"
 #include "model/gpu/runner.h"
 #include "tests/golden/golden_model.h"
@@ -25,33 +25,32 @@
 
 namespace kvasir::gpu_gate {
 
+struct BothOptions {
+  uint32_t tokens = 32;  // Of each sequence.
+  KvTypes types = {};
+  uint32_t logits_rows = 8;
+  uint32_t sequences = 3;
+};
+
 // One model on the CPU and on the GPU, with the same block numbers.
 class BothRunners {
  public:
-  static constexpr uint32_t kSequences = 3;
-
-  BothRunners(const GoldenModel& model, uint32_t tokens, KvTypes types,
+  BothRunners(const GoldenModel& model, uint32_t tokens, KvTypes types)
+      : BothRunners(model.config, model.weights, {tokens, types}) {}
+  BothRunners(const ModelConfig& config, const Weights& weights, const BothOptions& options,
               std::unique_ptr<gpu::Device> device = gpu::DeviceForTest())
       : device_(std::move(device)) {
-    StepLimits limits;
-    limits.max_rows = 64;
-    limits.max_sequences = kSequences;
-    limits.max_logits_rows = 8;
-    RunnerOptions options;
-    options.sequences = kSequences;
-    options.tokens = tokens;
-    options.types = types;
-    options.limits = limits;
-    cpu_ = MakeRunner(model.config, model.weights, team_, options);
+    const auto [tokens, types, logits_rows, sequences] = options;
+    const StepLimits limits = {64, sequences, logits_rows};
+    cpu_ = MakeRunner(config, weights, team_, {sequences, tokens, 16, types, limits});
     const KvLayout& layout = cpu_->kv_layout();
-    block_count_ = kSequences * layout.BlocksFor(tokens);
+    block_count_ = sequences * layout.BlocksFor(tokens);
     const std::vector<uint32_t> counts(layout.group_count(), block_count_);
-    device_weights_ = *GpuModelRunner::SendWeights(model.weights, *device_);
-    auto gpu = GpuModelRunner::Create(model.config, model.weights, device_weights_, layout, counts,
-                                      kSequences, limits, *device_);
-    KV_CHECK(gpu.ok());
-    gpu_ = *std::move(gpu);
-    for (uint32_t i = 0; i < kSequences; ++i) kv_.emplace_back(cpu_->kv_memory(), i, tokens);
+    device_weights_ = GpuWeights::Send(config, weights, *device_).value();
+    gpu_ = GpuModelRunner::Create(config, weights, device_weights_, layout, counts, sequences,
+                                  limits, *device_)
+               .value();
+    for (uint32_t i = 0; i < sequences; ++i) kv_.emplace_back(cpu_->kv_memory(), i, tokens);
     for (uint32_t g = 0; g < layout.group_count(); ++g) {
       const std::vector<std::byte> stale(layout.block_bytes(g), std::byte{0xFF});
       for (uint32_t b = 0; b < block_count_; ++b) gpu_->WriteKv(g, BlockId{b}, stale);
@@ -61,21 +60,20 @@ class BothRunners {
 
   const PlainKv& kv(uint32_t sequence) const { return kv_[sequence]; }
 
-  // Gives all positions of all sequences random KV, as if they had been computed. REQUIRES: f16 KV.
-  void FillKv() {
-    Rng rng(7);
-    for (uint32_t g = 0; g < cpu_->kv_layout().group_count(); ++g) {
-      std::vector<uint16_t> halves(cpu_->kv_layout().block_bytes(g) / sizeof(uint16_t));
-      for (uint32_t b = 0; b < block_count_; ++b) {
-        for (uint16_t& half : halves) half = rng.Below(0x10000) & 0xBFFF;  // Between -2 and 2.
-        cpu_->WriteKv(g, BlockId{b}, std::as_bytes(std::span(halves)));
-        gpu_->WriteKv(g, BlockId{b}, std::as_bytes(std::span(halves)));
-        WaitForCopies();
-      }
+  // Only the CPU computes these first tokens of a sequence, and the GPU gets its blocks.
+  // REQUIRES: whole blocks.
+  void ComputeOnCpu(uint32_t sequence, std::span<const TokenId> tokens) {
+    const auto count = static_cast<uint32_t>(tokens.size());
+    std::vector<TokenId> more(tokens.begin(), tokens.end());
+    more.push_back(TokenId{1});  // Staged keys reach their block when a step goes beyond them.
+    RunInChunks(*cpu_, kv_[sequence], more, 64, count + 1, {});
+    std::vector<std::byte> bytes(cpu_->kv_layout().block_bytes(0));
+    for (const BlockId block : kv_[sequence].blocks()) {
+      cpu_->ReadKv(0, block, bytes);
+      gpu_->WriteKv(0, block, bytes);
+      WaitForCopies();
     }
   }
-
-  void RunOnGpu(const Batch& batch) { gpu_->Run(batch); }
 
   void RunAndCompare(const Batch& batch, const std::string& what) {
     cpu_->Run(batch);
@@ -96,11 +94,8 @@ class BothRunners {
     for (uint32_t row = 0; row < batch.logits_row_count(); ++row) {
       const std::span<const float> cpu = cpu_->AllLogits(row).values;
       const std::span<const float> gpu = gpu_->AllLogits(row).values;
-      size_t differ = 0;
-      for (size_t i = 0; i < cpu.size(); ++i) {
-        differ += std::bit_cast<uint32_t>(cpu[i]) != std::bit_cast<uint32_t>(gpu[i]) ? 1 : 0;
-      }
-      ASSERT_EQ(differ, 0u) << what << ", logits row " << row << " of " << cpu.size();
+      ASSERT_TRUE(gpu::AreSame(cpu, gpu))
+          << what << ", logits row " << row << " begins with " << cpu[0] << " and " << gpu[0];
     }
   }
 
@@ -213,7 +208,7 @@ class BothRunners {
 
   WorkerTeam team_{2};
   std::unique_ptr<gpu::Device> device_;
-  gpu::Device::Memory device_weights_;
+  GpuWeights device_weights_;
   std::unique_ptr<CpuModelRunner> cpu_;
   std::unique_ptr<GpuModelRunner> gpu_;
   std::vector<PlainKv> kv_;
@@ -222,14 +217,15 @@ class BothRunners {
 };
 
 // A prompt in pieces beside a sequence that decodes and one that begins late.
-inline void ExpectSameBits(const GoldenModel& model, uint32_t count, KvTypes types,
+inline void ExpectSameBits(const ModelConfig& config, const Weights& weights, uint32_t count,
+                           KvTypes types,
                            std::unique_ptr<gpu::Device> device = gpu::DeviceForTest()) {
-  constexpr uint32_t kSequences = BothRunners::kSequences;
-  BothRunners runners(model, count, types, std::move(device));
+  constexpr uint32_t kSequences = BothOptions().sequences;
+  BothRunners runners(config, weights, {count, types}, std::move(device));
   Rng rng(5);
   std::vector<TokenId> tokens(count);
   for (TokenId& token : tokens) {
-    token = TokenId{static_cast<int32_t>(rng.Below(model.config.vocab_size))};
+    token = TokenId{static_cast<int32_t>(rng.Below(config.vocab_size))};
   }
   uint32_t done[kSequences] = {};
   for (uint32_t step = 0; done[0] < count; ++step) {
@@ -252,6 +248,10 @@ inline void ExpectSameBits(const GoldenModel& model, uint32_t count, KvTypes typ
     if (testing::Test::HasFatalFailure()) return;
   }
   runners.CompareKv("at the end");
+}
+
+inline void ExpectSameBits(const GoldenModel& model, uint32_t count, KvTypes types) {
+  ExpectSameBits(model.config, model.weights, count, types);
 }
 
 inline const GoldenModel& Load(const TinyVariant& variant) {

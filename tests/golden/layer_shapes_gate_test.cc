@@ -12,34 +12,19 @@
 #include <vector>
 
 #include "base/json.h"
-#include "base/rng.h"
-#include "gguf/tiny_model_for_test.h"
 #include "gpu/device_for_test.h"
 #include "model/config/report.h"
 #include "model/gpu/runner.h"
 #include "model/gpu/support.h"
 #include "model/reference/forward.h"
 #include "tests/golden/golden_model.h"
+#include "tests/golden/random_model.h"
 
 namespace kvasir {
 namespace {
 
 constexpr uint32_t kUnevenTokens = 300;  // Beyond every window, and across a border of 256.
 constexpr uint32_t kUnevenVocab = 48;
-
-Part Attending(uint32_t heads, uint32_t kv_heads, uint32_t head_dim, uint32_t window = 0) {
-  Attention attention;
-  attention.head_count = heads;
-  attention.kv_head_count = kv_heads;
-  attention.head_dim = attention.rope.dim = head_dim;
-  attention.window = window;
-  attention.scale = 1.0 / std::sqrt(head_dim);
-  return {"attn_norm.weight", attention};
-}
-
-Part Feeding(uint32_t width, Activation activation = Activation::kSilu, bool fused = false) {
-  return {"ffn_norm.weight", FeedForward{width, activation, fused}};
-}
 
 // Two shapes of KV. Layers 0 and 3 share one, with different numbers of query heads.
 std::vector<Layer> LayersOfTwoGroups() {
@@ -97,34 +82,16 @@ std::vector<Layer> LayersWithRareSettings() {
   return layers;
 }
 
-class UnevenModel {
+class UnevenModel : public RandomModel {
  public:
-  explicit UnevenModel(std::vector<Layer> layers) {
-    config_.architecture = "uneven";
-    config_.d_model = 64;
-    config_.context_length = kUnevenTokens;
-    config_.vocab_size = kUnevenVocab;
-    config_.norm_eps = 1e-5f;
-    config_.logit_scale = 0.75;
-    config_.tied_head = true;
-    config_.layers = std::move(layers);
-    Rng rng(3);
-    bytes_ = RandomFile(rng);
-    file_ = std::make_unique<GgufFile>(*GgufFile::Parse(BytesOf(bytes_)));
-    KV_CHECK(CheckModelConfig(*file_, config_).ok());
-    weights_ = std::make_unique<Weights>(*Weights::Load(*file_, config_, team_, {}));
-    for (uint32_t i = 0; i < kUnevenTokens; ++i) {
-      tokens_.push_back(TokenId{static_cast<int32_t>(rng.Below(kUnevenVocab))});
-    }
-  }
-
-  const ModelConfig& config() const { return config_; }
-  const GgufFile& file() const { return *file_; }
+  explicit UnevenModel(std::vector<Layer> layers)
+      : RandomModel(std::move(layers), {.context = kUnevenTokens, .vocab = kUnevenVocab}),
+        tokens_(RandomTokens(kUnevenTokens)) {}
 
   std::vector<std::vector<double>> ReferenceLogits() const {
     std::vector<uint32_t> positions;
     for (uint32_t p = 0; p < kUnevenTokens; ++p) positions.push_back(p);
-    return *ReferenceModel(*file_, config_, 1).Logits(tokens_, positions);
+    return *ReferenceModel(file(), config(), 1).Logits(tokens_, positions);
   }
 
   // The logits of positions from `from` on, in steps of `chunk` tokens.
@@ -138,38 +105,20 @@ class UnevenModel {
     const KvLayout& layout = cpu->kv_layout();
     const std::vector<uint32_t> counts(layout.group_count(), layout.BlocksFor(kUnevenTokens));
     const std::unique_ptr<gpu::Device> device = gpu::DeviceForTest();
-    const gpu::Device::Memory sent = *GpuModelRunner::SendWeights(*weights_, *device);
+    const GpuWeights sent = GpuWeights::Send(config(), weights(), *device).value();
     KV_ASSIGN_OR_RETURN(const auto runner,
-                        GpuModelRunner::Create(config_, *weights_, sent, layout, counts, 1,
+                        GpuModelRunner::Create(config(), weights(), sent, layout, counts, 1,
                                                cpu->limits(), *device));
     return Run(*runner, PlainKv(cpu->kv_memory(), 0, kUnevenTokens), chunk, from);
   }
 
  private:
-  std::string RandomFile(Rng& rng) const {
-    GgufWriter writer;
-    const auto write = [&](std::string_view name, uint64_t cols, uint64_t rows) {
-      const float scale = rows == 1 ? 1.0f : 1.0f / std::sqrt(static_cast<float>(cols));
-      writer.Tensor(name, {cols, rows}, 0, RandomFloats(rng, cols * rows, scale));
-    };
-    write(kEmbeddingTensor, config_.d_model, kUnevenVocab);
-    write(kOutputNormTensor, config_.d_model, 1);
-    for (uint32_t i = 0; i < config_.layer_count(); ++i) {
-      for (const Part& part : config_.layers[i].parts) {
-        for (const TensorUse& use : part.Tensors(i, config_.d_model)) {
-          if (use.first_row == 0) write(use.name, use.cols, std::max(use.file_rows, 1u));
-        }
-      }
-    }
-    return writer.Finish();
-  }
-
   std::unique_ptr<CpuModelRunner> Cpu(KvTypes types) {
     RunnerOptions options;
     options.tokens = kUnevenTokens;
     options.types = types;
     options.limits = {.max_rows = 100, .max_sequences = 1, .max_logits_rows = 100};
-    return MakeRunner(config_, *weights_, team_, options);
+    return MakeRunner(config(), weights(), team_, options);
   }
 
   std::vector<float> Run(ModelRunner& runner, const PlainKv& kv, uint32_t chunk, uint32_t from) {
@@ -180,11 +129,7 @@ class UnevenModel {
     return logits;
   }
 
-  ModelConfig config_;
-  std::string bytes_;
   WorkerTeam team_{2};
-  std::unique_ptr<GgufFile> file_;
-  std::unique_ptr<Weights> weights_;
   std::vector<TokenId> tokens_;
 };
 

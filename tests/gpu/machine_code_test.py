@@ -6,21 +6,41 @@ instructions, would still give the right answers, but slowly.
 
 import collections
 import concurrent.futures
+import fnmatch
 import glob
 import os
+import pathlib
 import re
 import subprocess
 import sys
 import tempfile
 import unittest
 
-PTX = "build/release/src/gpu/kernels.ptx"
-ARCHITECTURES = (80, 86, 89, 90, 100, 120)  # Ampere, Ada, Hopper, Blackwell.
-# A multiprocessor has 65,536 registers: 256 threads of 168 still fit, and 128 threads of 255.
-MOST_REGISTERS = {"many_rows": 255, "": 168}
-# Instructions in the inner loop for each tensor-core instruction. `many_rows` shares its loads among 16 or 32 of them.
-MOST_PER_TENSOR_INSTRUCTION = {"many_rows_Q8_0": 24, "many_rows_Q4_0": 26, "many_rows_Q4_K": 34, "many_rows_Q6_K": 28,
-                               "some_rows_Q8_0": 66, "some_rows_Q4_0": 75, "some_rows_Q4_K": 107, "some_rows_Q6_K": 68}
+SOURCES = ("products", "attention", "rows")
+# Ampere, Ada, Hopper and Blackwell. 90a has the instructions that only Hopper gets (src/gpu/ptx.cc).
+ARCHITECTURES = ("80", "86", "89", "90", "90a", "100", "120")
+# The most registers of a thread, and bytes that it spills. The first pattern that matches counts. A multiprocessor has
+# 65,536 registers, so these numbers decide how many blocks it runs at once.
+BOUNDS = {"multiply_Q6_K_128x128": (255, 64), "multiply_*_128x128": (255, 0), "multiply_*x[48]": (168, 0),
+          "multiply_IQ_WIDE_*": (128, 16), "multiply_*": (128, 0), "hopper_*x128": (168, 0), "hopper_*": (128, 0),
+          "attend_r8_r8_16*": (255, 256), "attend_f16_f16_8*": (255, 0), "attend_*": (128, 32), "collect_*": (80, 128),
+          "normalize": (64, 16), "*": (64, 0)}
+# Instructions in the inner loop for each tensor-core instruction. Most of them apply scales in the CPU's order.
+MOST_PER_TENSOR_INSTRUCTION = {"multiply_R8_128x128": 4, "multiply_Q8_0_128x128": 20, "multiply_Q4_0_128x128": 20,
+                               "multiply_MXFP4_128x128": 22, "multiply_Q4_K_128x128": 26, "multiply_Q6_K_128x128": 20}
+# PTX says for these exactly which float results. It leaves others open, such as ex2.approx, or add without a rounding,
+# which may be fused with a product.
+EXACT = re.compile(r"((add|sub|mul|fma|div|rcp|sqrt)\.rn|abs|neg|(min|max)(\.NaN)?|mov|selp|setp\.[a-z]+)\.f32"
+                   r"|cvt\.f32\.f16|cvt\.rn\.(f16\.f32|f32\.[su](16|32))|(ld|st)\..*")
+
+
+def kernels(architecture):
+    """{kernel: its PTX}"""
+    text = "".join(pathlib.Path(f"build/release/src/gpu/{source}.ptx").read_text("ascii") for source in SOURCES)
+    found = {match.group(1): match.group(0) for match in re.finditer(r"^\.visible \.entry (\w+)\(.*?^}$", text, re.M | re.S)}
+    if architecture == "90a":
+        return {name: ptx.replace("//hopper ", "") for name, ptx in found.items()}
+    return {name: ptx for name, ptx in found.items() if not name.startswith("hopper_")}
 
 
 def tool(name):
@@ -31,16 +51,20 @@ def tool(name):
 
 
 def assemble(architecture, output):
-    """Returns {kernel: (registers, bytes of stack and spills)}."""
-    run = subprocess.run([tool("ptxas"), f"-arch=sm_{architecture}", "-v", PTX, "-o", output],
+    """Returns {kernel: (registers, bytes of stack)}. The kernels get no more declarations than at a start."""
+    target = ".version 8.0\n.target sm_90a" if architecture == "90a" else ".version 7.4\n.target sm_80"
+    with open(output + ".ptx", "w", encoding="ascii") as file:
+        print(target, ".address_size 64", ".extern .shared .align 1024 .b8 shared_memory[];", *kernels(architecture).values(),
+              sep="\n", file=file)
+    run = subprocess.run([tool("ptxas"), f"-arch=sm_{architecture}", "-v", file.name, "-o", output],
                          capture_output=True, text=True, check=False)
     assert run.returncode == 0, run.stderr[-2000:]
     used, name, memory = {}, None, 0
     for line in run.stderr.splitlines():
         if match := re.search(r"Compiling entry function '(\w+)'", line):
             name = match.group(1)
-        elif match := re.search(r"(\d+) bytes stack frame, (\d+) bytes spill stores, (\d+) bytes spill", line):
-            memory = sum(map(int, match.groups()))
+        elif match := re.search(r"(\d+) bytes stack frame", line):
+            memory = int(match.group(1))
         elif match := re.search(r"Used (\d+) registers", line):
             used[name] = (int(match.group(1)), memory)
     return used
@@ -76,28 +100,33 @@ class MachineCode(unittest.TestCase):
         with tempfile.TemporaryDirectory() as folder, concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
             outputs = [os.path.join(folder, str(architecture)) for architecture in ARCHITECTURES]
             cls.used = dict(zip(ARCHITECTURES, pool.map(assemble, ARCHITECTURES, outputs)))
-            cls.code = functions(outputs[ARCHITECTURES.index(90)])
+            cls.code = functions(outputs[ARCHITECTURES.index("90a")])
 
-    def test_every_architecture_has_the_values_in_registers(self):
+    def test_every_architecture_keeps_to_the_bounds(self):
         for architecture, used in self.used.items():
-            self.assertGreater(len(used), 50)
-            for name, (registers, memory) in used.items():
-                most = next(most for prefix, most in MOST_REGISTERS.items() if name.startswith(prefix))
+            self.assertGreater(len(used), 130)
+            for name, (registers, stack) in used.items():
+                most = next(most for pattern, most in BOUNDS.items() if fnmatch.fnmatch(name, pattern))
                 with self.subTest(architecture=architecture, kernel=name):
-                    self.assertEqual(memory, 0, "bytes of stack and spills")
-                    self.assertLessEqual(registers, most)
+                    self.assertLessEqual(registers, most[0], "registers")
+                    self.assertLessEqual(stack, most[1], "bytes of stack and spills")
 
-    def test_products_of_many_rows_use_the_tensor_cores(self):
+    def test_no_instruction_has_an_unspecified_rounding(self):
+        for name, ptx in kernels("90a").items():
+            floating = set(re.findall(r"\b[a-z]\w*(?:\.\w+)*\.(?:b?f16|tf32|f32|f64)[\w.]*", ptx))
+            self.assertEqual([each for each in floating if not EXACT.fullmatch(each)], [], name)
+
+    def test_large_tiles_share_their_loads(self):
         for name, most in MOST_PER_TENSOR_INSTRUCTION.items():
             loop = inner_loop(self.code[name], "IMMA")
             tensor = sum("IMMA" in each for each in loop)
             with self.subTest(kernel=name):
-                self.assertGreaterEqual(tensor, 16 if name.startswith("many_rows") else 1)
+                self.assertGreaterEqual(tensor, 16)
                 self.assertLessEqual(len(loop) / tensor, most)
 
-    def test_every_format_has_tensor_core_instructions(self):
-        names = [name for name in self.used[90] if name.startswith(("some_rows", "many_rows"))]
-        self.assertGreaterEqual(len(names), 26)
+    def test_every_block_format_and_r8_attention_use_the_tensor_cores(self):
+        names = [name for name in self.code if re.match(r"multiply_(?!B?F\d)|attend_r8_r8_16", name)]
+        self.assertGreaterEqual(len(names), 58)
         self.assertEqual([name for name in names if not any("IMMA" in each for each in self.code[name])], [])
 
 

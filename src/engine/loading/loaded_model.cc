@@ -15,6 +15,7 @@
 #include "kv/sizing.h"
 #include "model/config/model_settings.h"
 #include "model/draft/draft_head.h"
+#include "model/gpu/kernel_check.h"
 #include "model/gpu/runner.h"
 #include "model/gpu/support.h"
 #include "model/vision/cpu_encoder.h"
@@ -95,8 +96,9 @@ StatusOr<std::unique_ptr<LoadedModel>> LoadedModel::Load(GgufFile gguf,
   }
   if (options.gpu.has_value()) {
     KV_RETURN_IF_ERROR(CheckGpuSupport(model->config_, layout));
-    KV_RETURN_IF_ERROR(CheckGpuSupport(model->file_));
-    KV_ASSIGN_OR_RETURN(model->gpu_, gpu::Device::Open(*options.gpu));
+    KV_ASSIGN_OR_RETURN(model->gpu_, options.gpu_driver != nullptr
+                                         ? gpu::Device::Open(*options.gpu_driver)
+                                         : gpu::Device::Open(*options.gpu));
     KV_ASSIGN_OR_RETURN(options.kv_bytes_cap, model->GpuMemoryForKv(options, layout));
   }
   KV_ASSIGN_OR_RETURN(const KvSize size, SizeKv(options, model->config_, layout));
@@ -111,14 +113,23 @@ StatusOr<std::unique_ptr<LoadedModel>> LoadedModel::Load(GgufFile gguf,
                                         options.loading, model->text_->vectors());
   model->decisions_ =
       LoadDecisionHead(model->file_, model->config_, *model->weights_, model->text_->tokenizer());
-  if (model->gpu_ != nullptr) {
-    KV_ASSIGN_OR_RETURN(model->gpu_weights_,
-                        GpuModelRunner::SendWeights(*model->weights_, *model->gpu_));
-    model->weights_->KeepEmbeddingOnly();
-  }
+  if (model->gpu_ != nullptr) KV_RETURN_IF_ERROR(model->MoveWeightsToGpu(options));
   KV_RETURN_IF_ERROR(model->CreateRunner(options));
   if (options.probes_weights) KV_RETURN_IF_ERROR(model->RefuseWeightsOfNaN());
   return model;
+}
+
+Status LoadedModel::MoveWeightsToGpu(const LoadedModelOptions& options) {
+  KV_ASSIGN_OR_RETURN(gpu_weights_, GpuWeights::Send(config_, *weights_, *gpu_));
+  // The simulated GPU runs the code that the tests have run, and would take minutes.
+  if (options.gpu == gpu::DeviceKind::kGpu) {
+    const uint32_t max_rows = std::max(options.limits.max_rows, options.long_step_rows);
+    gpu::KernelTrial trial(*gpu_);
+    KV_RETURN_IF_ERROR(CheckGpuKernels(
+        {config_, *weights_, gpu_weights_, options.kv_types, max_rows}, *team_, trial));
+  }
+  weights_->KeepEmbeddingOnly();
+  return OkStatus();
 }
 
 Status LoadedModel::LoadDraft(GgufFile gguf, const WeightsLoadOptions& loading) {
@@ -262,9 +273,11 @@ StatusOr<uint64_t> LoadedModel::GpuMemoryForKv(const LoadedModelOptions& options
                                                const KvLayout& layout) {
   const bool shares_memory = gpu_->is_integrated() && options.host_bytes.has_value();
   const uint64_t free = shares_memory ? *options.host_bytes : gpu_->free_bytes();
-  const uint64_t weights = Weights::Outline(file_, config_).packed_bytes();
+  const Weights outline = Weights::Outline(file_, config_);
+  const uint64_t weights = GpuWeights::Bytes(config_, outline);
   const uint64_t scratch = GpuModelRunner::ScratchBytes(
-      config_, layout, options.max_sequences + options.held_prefixes, options.limits);
+      config_, outline, layout, options.max_sequences + options.held_prefixes, options.limits,
+      *gpu_);
   const uint32_t context = options.context_tokens == 0 ? 1 : options.context_tokens;
   const uint64_t least_kv =
       std::max(options.kv_bytes, KvSequenceBytes(layout, context, options.limits.max_rows));

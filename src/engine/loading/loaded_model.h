@@ -25,6 +25,7 @@
 #include "kv/kv_cache.h"
 #include "model/config/model_config.h"
 #include "model/cpu/runner.h"
+#include "model/gpu/weights.h"
 #include "model/vision/image_encoder.h"
 #include "model/weights.h"
 #include "request/relevance_head.h"
@@ -37,8 +38,9 @@ struct EncoderOptions;
 
 struct LoadedModelOptions {
   int thread_count = 1;
-  std::shared_ptr<WorkerTeam> team;    // Another model's workers; null: thread_count new ones.
-  std::optional<gpu::DeviceKind> gpu;  // Compute there instead of on the CPU.
+  std::shared_ptr<WorkerTeam> team;         // Another model's workers; null: thread_count new ones.
+  std::optional<gpu::DeviceKind> gpu;       // Compute there instead of on the CPU.
+  const gpu::Driver* gpu_driver = nullptr;  // For tests: it stands in for the machine's driver.
   uint32_t block_tokens = 16;
   KvStrategy kv_strategy = KvStrategy::kPaged;
 
@@ -151,6 +153,8 @@ class LoadedModel {
 
  private:
   explicit LoadedModel(GgufFile file);
+  // Gives the GPU the weights, checks its kernels, and frees the host's copy.
+  Status MoveWeightsToGpu(const LoadedModelOptions& options);
   // Allocates the KV memory; creates the runner and the cache.
   Status CreateRunner(const LoadedModelOptions& options);
   // Computes one token and fails if a logit is not finite. No size or checksum shows such damage,
@@ -169,7 +173,7 @@ class LoadedModel {
   StatusOr<RelevanceHead> relevance_;
   StatusOr<DecisionHead> decisions_;
   std::unique_ptr<gpu::Device> gpu_;
-  gpu::Device::Memory gpu_weights_;
+  GpuWeights gpu_weights_;
   std::unique_ptr<ModelRunner> runner_;  // Refers to weights_, team_ and gpu_.
   std::unique_ptr<KvCache> kv_;
   bool memory_limits_context_ = false;

@@ -10,7 +10,7 @@ namespace kvasir {
 
 enum class KvType : uint8_t { kF16, kInt8, kInt4, kR8 };
 inline constexpr KvType kAllKvTypes[] = {KvType::kF16, KvType::kInt8, KvType::kInt4, KvType::kR8};
-// K and V may have any two of these. r8 has its own arithmetic for both, and only on the CPU.
+// K and V may have any two of these. r8 has its own arithmetic for both.
 inline constexpr KvType kMixableKvTypes[] = {KvType::kF16, KvType::kInt8, KvType::kInt4};
 
 inline constexpr uint32_t kUnitTokens = 16;

@@ -52,10 +52,6 @@ struct AttentionPiece {
   }
 };
 
-// Sequences of the batch in an order that puts those together which begin with the same blocks of
-// KV group 0 (depth-first in the tree of their prefixes). O(n log n) comparisons of block tables.
-void OrderByPrefix(const Batch& batch, std::vector<uint32_t>& order);
-
 class AttentionPlan {
  public:
   struct Options {

@@ -1,232 +1,249 @@
 #include "model/gpu/attention.h"
 
 #include <algorithm>
-#include <variant>
+#include <numeric>
 
-#include "kernels/attention/attention.h"
+#include "base/check.h"
 
 namespace kvasir {
 namespace {
 
-constexpr uint32_t kBlocksAMultiprocessor = 4;  // Enough blocks of attention to keep it busy.
-constexpr uint32_t kMaxShares = 1024;
-// There are enough states to share any step evenly among the blocks of so many multiprocessors. A larger GPU
-// gets longer pieces if many rows are near the end of the context.
-constexpr uint32_t kPlannedMultiprocessors = 132;
+using gpu::DivideUp;
 
-uint32_t SlicesOf(const Attention& shape) { return gpu::DivideUp(shape.group(), gpu::kQueries); }
-uint32_t BlocksAPiece(const Attention& shape) { return shape.kv_head_count * SlicesOf(shape); }
+// Beside one for each row. So 16 rows at the end of 128k tokens can be shared out chunk by chunk.
+constexpr uint32_t kMaxFurtherStates = 8192;
+// With fewer queries, most of a block for kManyRows would be idle.
+constexpr uint32_t kManyQueries = 16;
+// Up to so many rows, the smallest blocks collect the results soonest.
+constexpr uint32_t kFewCollectedRows = 32;
 
-PieceLimits PieceLimitsOf(const Attention& shape, uint32_t context, uint32_t max_rows,
-                          uint32_t multiprocessors) {
-  const auto shares = [&](uint32_t count) {
-    return std::min(kMaxShares, gpu::DivideUp(kBlocksAMultiprocessor * count, BlocksAPiece(shape)));
-  };
-  // A window sees part of a chunk at each end.
-  const uint32_t max_chunks =
-      shape.window == 0 ? gpu::DivideUp(context, kChunkTokens)
-                        : gpu::DivideUp(std::min(shape.window, context), kChunkTokens) + 1;
-  // With s shares, n rows of c chunks leave n (c - n c / s) states beside their first ones: at most s c / 4.
-  const uint32_t cut_rows = std::min(max_rows, gpu::DivideUp(shares(kPlannedMultiprocessors), 4));
+size_t IndexOf(AttendedRows which) { return static_cast<size_t>(which); }
+
+AttentionPieces::Options PieceOptions(const Attention& shape, const AttentionKernels& kernels,
+                                      const KvLayout& layout, const GpuStep& step) {
+  const uint32_t rows = step.limits().max_rows, context = step.config().context_length;
+  const uint64_t chunks =
+      DivideUp(shape.window == 0 ? context : shape.window + kChunkTokens, kChunkTokens);
+  const auto& [few, many] = kernels.attend;
   return {.window = shape.window,
-          .tile_rows = std::max(1u, gpu::kQueries / shape.group()),
-          .shares = shares(multiprocessors),
-          .max_states = max_rows + cut_rows * max_chunks};
-}
-
-bool HaveSamePieces(const Attention& a, const Attention& b) {
-  return a.window == b.window && a.head_count == b.head_count && a.kv_head_count == b.kv_head_count;
-}
-
-std::vector<const Attention*> ShapesWithOwnPieces(const ModelConfig& config) {
-  std::vector<const Attention*> shapes;
-  for (const Layer& layer : config.layers) {
-    for (const Part& part : layer.parts) {
-      const auto* const shape = std::get_if<Attention>(&part.operation);
-      const auto is_same = [&](const Attention* other) { return HaveSamePieces(*shape, *other); };
-      if (shape != nullptr && std::none_of(shapes.begin(), shapes.end(), is_same))
-        shapes.push_back(shape);
-    }
-  }
-  return shapes;
-}
-
-size_t PlanBytes(uint32_t rows, uint32_t shares) {
-  return rows * sizeof(gpu::RowStates) + (rows + shares) * sizeof(gpu::AttendPiece);
-}
-
-gpu::KernelId AttendKernel(KvTypes types) {
-  using gpu::KernelId;
-  static constexpr KernelId kKernels[3][3] = {
-      {KernelId::attend_f16_f16, KernelId::attend_f16_int8, KernelId::attend_f16_int4},
-      {KernelId::attend_int8_f16, KernelId::attend_int8_int8, KernelId::attend_int8_int4},
-      {KernelId::attend_int4_f16, KernelId::attend_int4_int8, KernelId::attend_int4_int4}};
-  return kKernels[static_cast<size_t>(types.k)][static_cast<size_t>(types.v)];
+          .block_tokens = layout.block_tokens,
+          .max_rows = rows,
+          .max_states =
+              static_cast<uint32_t>(std::min<uint64_t>(rows * chunks, rows + kMaxFurtherStates)),
+          .many_rows = std::max(DivideUp(kManyQueries, shape.group()), 2u),
+          .tile_rows = {few.tile_rows, many.tile_rows},
+          .shares = {few.shares, many.shares}};
 }
 
 }  // namespace
 
-GpuAttention::Scratch GpuAttention::LayOut(const ModelConfig& config, const StepLimits& limits,
-                                           ScratchLayout& layout) {
-  const size_t rows = limits.max_rows;
-  const size_t kv_floats = rows * config.Largest<Attention>(&Attention::kv_width);
-  const size_t state_floats = config.Largest<Attention>([&](const Attention& shape) {
-    const size_t states =
-        PieceLimitsOf(shape, config.context_length, limits.max_rows, kPlannedMultiprocessors)
-            .max_states;
-    return states * shape.head_count * gpu::StateFloats(shape.head_dim);
-  });
-  const size_t plan_bytes =
-      ShapesWithOwnPieces(config).size() * PlanBytes(limits.max_rows, kMaxShares);
-  return {.q = layout.Take<float>(rows * config.Largest<Attention>(&Attention::q_width)),
-          .k = layout.Take<float>(kv_floats),
-          .v = layout.Take<float>(kv_floats),
-          .states = layout.Take<float>(state_floats),
-          .plans = layout.Take<std::byte>(plan_bytes)};
+GpuAttention::GpuAttention(const GpuKvMemory& kv, GpuStep& step)
+    : kv_(kv),
+      step_(step),
+      positions_(step.config()),
+      shape_of_layer_(step.config().layer_count()) {
+  for (uint32_t layer = 0; layer < step.config().layer_count(); ++layer) {
+    const Attention* const attention = step.config().layers[layer].Find<Attention>();
+    if (attention == nullptr) continue;
+    shape_of_layer_[layer] = FindOrAddShape(*attention, kv.layout().PlaceOf(layer).group);
+    last_layer_ = layer;
+  }
+  order_.reserve(step.limits().max_sequences);
+  runs_.reserve(step.limits().max_sequences);
+  ordered_runs_.reserve(step.limits().max_sequences);
 }
 
-Status GpuAttention::AllocateOnHost(const StepLimits& limits) {
-  size_t bytes = 0;
-  for (const Attention* shape : ShapesWithOwnPieces(config_)) {
-    const PieceLimits own = PieceLimitsOf(*shape, config_.context_length, limits.max_rows,
-                                          step_.device().multiprocessor_count());
-    plans_.push_back({shape, own, bytes});
-    bytes += PlanBytes(limits.max_rows, own.shares);
+uint32_t GpuAttention::FindOrAddShape(const Attention& attention, uint32_t kv_group) {
+  for (uint32_t i = 0; i < shapes_.size(); ++i) {
+    const Attention& other = shapes_[i].attention;
+    if (shapes_[i].kv_group == kv_group && other.window == attention.window &&
+        other.head_count == attention.head_count && other.cap == attention.cap) {
+      return i;
+    }
   }
-  KV_ASSIGN_OR_RETURN(host_plans_, step_.device().AllocateOnHost(bytes));
+  const AttentionKernels kernels(attention, kv_.layout().types, step_.device());
+  shapes_.push_back({attention,
+                     kv_group,
+                     kernels,
+                     AttentionPieces(PieceOptions(attention, kernels, kv_.layout(), step_)),
+                     {}});
+  GpuStepInput& input = step_.input();
+  const AttentionPieces& pieces = shapes_.back().pieces;
+  const uint32_t rows = step_.limits().max_rows;
+  for (PlacedPlan& plan : shapes_.back().plans) {
+    plan.lists = input.Reserve<PlanLists>(1);
+    input.ReserveForLists<gpu::TileMember>(pieces.most_members());
+    input.ReserveForLists<gpu::InputList>(rows);
+    for (const TileKind kind : kTileKinds)
+      input.ReserveForLists<gpu::AttendPiece>(pieces.MostPieces(kind, rows));
+  }
+  return static_cast<uint32_t>(shapes_.size()) - 1;
+}
+
+void GpuAttention::LayOut(ScratchLayout& layout) {
+  size_t query_bytes = 0, heads = 0, floats = 0;
+  for (const Shape& shape : shapes_) {
+    const Attention& own = shape.attention;
+    const size_t states = shape.pieces.options().max_states;
+    // A rounded query of few channels is larger than its floats.
+    query_bytes = std::max(query_bytes, own.head_count * (own.head_dim * sizeof(float) + 16));
+    heads = std::max(heads, states * own.head_count);
+    floats = std::max(floats, states * own.q_width());
+  }
+  queries_ = layout.Take<uint8_t>(step_.limits().max_rows * query_bytes);
+  states_ = {layout.Take<float>(floats), layout.Take<gpu::Softmax>(heads)};
+}
+
+size_t GpuAttention::TableBytes(uint32_t positions) const {
+  return size_t{positions} * positions_.record_floats() * sizeof(float);
+}
+
+Status GpuAttention::Allocate(uint32_t positions) {
+  constexpr uint32_t kAtOnce = 4096;
+  gpu::Device& device = step_.device();
+  KV_ASSIGN_OR_RETURN(position_table_, device.Allocate(TableBytes(positions)));
+  position_count_ = positions;
+  const size_t floats = positions_.record_floats();
+  std::vector<float> records(kAtOnce * floats);
+  for (uint32_t first = 0; first < positions && floats > 0; first += kAtOnce) {
+    const uint32_t count = std::min(kAtOnce, positions - first);
+    for (uint32_t i = 0; i < count; ++i) positions_.Fill(first + i, &records[i * floats]);
+    device.Copy(position_table_.data() + TableBytes(first), records.data(), TableBytes(count));
+    device.Synchronize();
+  }
   return OkStatus();
 }
 
-const GpuAttention::Plan& GpuAttention::PlanOf(const Attention& shape) const {
-  return *std::find_if(plans_.begin(), plans_.end(),
-                       [&](const Plan& plan) { return HaveSamePieces(*plan.shape, shape); });
+void GpuAttention::Plan(const Batch& batch, std::span<const gpu::StepRow> rows) {
+  OrderByPrefix(batch, order_);
+  for (Shape& shape : shapes_) PlanRows(AttendedRows::kAll, batch, rows, shape);
+  PlanRows(AttendedRows::kWithLogits, batch, rows, shapes_[shape_of_layer_[last_layer_]]);
 }
 
-void GpuAttention::Send(const Batch& batch) {
-  const uint32_t rows = batch.row_count();
-  for (Plan& plan : plans_) {
-    auto* const states = reinterpret_cast<gpu::RowStates*>(host_plans_.data() + plan.offset);
-    auto* const pieces = reinterpret_cast<gpu::AttendPiece*>(states + rows);
-    plan.read_units =
-        CutIntoPieces(batch, plan.limits, {states, rows}, {pieces, rows + plan.limits.shares});
-    step_.device().Copy(scratch_.plans + plan.offset, states, PlanBytes(rows, plan.limits.shares));
+void GpuAttention::PlanRows(AttendedRows which, const Batch& batch,
+                            std::span<const gpu::StepRow> rows, Shape& shape) {
+  runs_.clear();
+  uint32_t row = 0, result = 0;
+  for (const BatchSequence& sequence : batch.sequences) {
+    const auto size = static_cast<uint32_t>(sequence.tokens.size());
+    KV_CHECK_LE(sequence.start + size, position_count_);
+    const uint32_t skipped = which == AttendedRows::kAll ? 0 : sequence.logits_begin;
+    runs_.push_back({row + skipped, result, sequence.start + skipped, size - skipped,
+                     rows[row].tables[shape.kv_group], sequence.kv.blocks[shape.kv_group]});
+    row += size;
+    result += size - skipped;
+  }
+  ordered_runs_.clear();
+  for (const uint32_t index : order_) {
+    if (runs_[index].count > 0) ordered_runs_.push_back(runs_[index]);
+  }
+  GpuStepInput& input = step_.input();
+  shape.pieces.Cut(ordered_runs_, input.used_words());
+  input.Append(shape.pieces.members());
+  PlacedPlan& plan = shape.plans[IndexOf(which)];
+  PlanLists& lists = *input.host(plan.lists);
+  lists.states = input.Append(shape.pieces.states());
+  plan.read_units = 0;
+  for (const TileKind kind : kTileKinds) {
+    lists.pieces[kind] = input.Append(shape.pieces.pieces(kind));
+    const uint32_t bands = shape.kernels.attend[kind].blocks / shape.attention.kv_head_count;
+    for (const gpu::AttendPiece& piece : shape.pieces.pieces(kind)) {
+      plan.read_units +=
+          uint64_t{bands} * (DivideUp(piece.end, kUnitTokens) - piece.begin / kUnitTokens);
+    }
   }
 }
 
-void GpuAttention::Launch(uint32_t rows, const Attention& shape, const BoundPart& part) {
-  const GpuStep::Product qkv[] = {{&part.matrix(Attention::kQ), scratch_.q, shape.q_width()},
-                                  {&part.matrix(Attention::kK), scratch_.k, shape.kv_width()},
-                                  {&part.matrix(Attention::kV), scratch_.v, shape.kv_width()}};
-  step_.Multiply(rows, /*add=*/false, qkv);
-  const gpu::LayerKv kv = KvOf(shape, part.layer);
-  PrepareHeads(rows, shape, part, kv);
-  Attend(rows, shape, kv);
-  step_.AddProduct(rows, part.matrix(Attention::kOutput));
+bool GpuAttention::HasManyRows(AttendedRows which) const {
+  const auto has_many = [&](const Shape& shape) {
+    return step_.input().host(shape.plans[IndexOf(which)].lists)->pieces[kManyRows].count > 0;
+  };
+  if (which == AttendedRows::kWithLogits) return has_many(shapes_[shape_of_layer_[last_layer_]]);
+  return std::ranges::any_of(shapes_, has_many);
 }
 
-gpu::LayerKv GpuAttention::KvOf(const Attention& shape, uint32_t layer) const {
-  const KvLayout::LayerPlace place = layout_.PlaceOf(layer);
-  const uint32_t g = place.group;
-  gpu::LayerKv kv = {};
-  kv.blocks = reinterpret_cast<char*>(kv_[g].blocks);
-  kv.block_bytes = kv_[g].block_bytes;
-  kv.offset = layout_.k_offset(g, place.slot, 0);
-  kv.v_offset = layout_.v_offset(g, place.slot, 0) - kv.offset;
-  if (shape.kv_head_count > 1) kv.head_bytes = layout_.k_offset(g, place.slot, 1) - kv.offset;
-  kv.k_unit_bytes = static_cast<uint32_t>(layout_.k_unit_bytes(g));
-  kv.v_unit_bytes = static_cast<uint32_t>(layout_.v_unit_bytes(g));
-  kv.table = step_.Numbers<uint32_t>(step_.input().tables);
-  if (layout_.staged()) {
-    const size_t offset = layout_.newest_keys_offset(g, place.slot, 0);
-    kv.staged = reinterpret_cast<char*>(kv_[g].staged) + offset;
-    kv.staged_bytes = kv_[g].staged_bytes;
-    kv.staged_head_bytes = KUnitBytes(KvType::kF16, shape.head_dim);
-  }
-  kv.group = g;
-  kv.block_tokens = layout_.block_tokens;
-  kv.k_type = layout_.types.k;
-  kv.v_type = layout_.types.v;
-  return kv;
+bool GpuAttention::CanHaveManyRows(uint32_t rows) const {
+  return std::ranges::any_of(
+      shapes_, [&](const Shape& shape) { return shape.pieces.MostPieces(kManyRows, rows) > 0; });
 }
 
-void GpuAttention::PrepareHeads(uint32_t rows, const Attention& shape, const BoundPart& part,
-                                const gpu::LayerKv& kv) {
-  const GpuStepInput& input = step_.input();
-  gpu::PrepareHeadsParams prepare = {};
-  prepare.rows = step_.rows();
-  prepare.row_stride = input.row_bytes;
-  const PositionTable::Place numbers = step_.positions().place(part.layer);
-  prepare.angle_offset = input.positions + numbers.angles * sizeof(float);
-  if (shape.query_growth.rate != 0.0) {
-    prepare.factor_offset = input.positions + numbers.query_factor * sizeof(float);
-  }
-  prepare.q = scratch_.q;
-  prepare.k = scratch_.k;
-  prepare.v = scratch_.v;
-  prepare.bias[0] = step_.OnDevice(part.vector(Attention::kQBias));
-  prepare.bias[1] = step_.OnDevice(part.vector(Attention::kKBias));
-  prepare.bias[2] = step_.OnDevice(part.vector(Attention::kVBias));
-  prepare.norm[0] = step_.OnDevice(part.vector(Attention::kQNorm));
-  prepare.norm[1] = step_.OnDevice(part.vector(Attention::kKNorm));
-  prepare.kv = kv;
-  prepare.heads = shape.head_count;
-  prepare.kv_heads = shape.kv_head_count;
-  prepare.head_dim = shape.head_dim;
-  prepare.rope_dim = shape.rope.dim;
-  prepare.rope_halves = shape.rope.pairing == RopePairing::kHalves ? 1 : 0;
-  prepare.epsilon = config_.norm_eps;
-  step_.device().Launch(gpu::KernelId::prepare_heads, rows, 1, prepare);
-  if (!layout_.staged()) return;
-  // A row completes at most one unit.
+gpu::AttentionSite GpuAttention::SiteOf(const Attention& shape, uint32_t layer) const {
+  return {step_.input().device_words(),
+          step_.input().device_rows(),
+          kv_.KvOf(layer),
+          queries_,
+          shape.head_count,
+          shape.kv_head_count,
+          shape.head_dim};
+}
+
+void GpuAttention::LaunchHeads(uint32_t rows, const Attention& shape, const BoundPart& part) const {
+  const auto vector = [&](uint32_t role) { return step_.weights().vector(part.vector(role)); };
+  const auto* const table = reinterpret_cast<const float*>(position_table_.data());
+  const PositionTable::Place numbers = positions_.place(part.layer);
+  const gpu::PrepareHeadsParams params = {
+      .site = SiteOf(shape, part.layer),
+      .qkv = step_.projected(),
+      .biases = {vector(Attention::kQBias), vector(Attention::kKBias), vector(Attention::kVBias)},
+      .norms = {vector(Attention::kQNorm), vector(Attention::kKNorm)},
+      .angles = table + numbers.angles,
+      .factors = shape.query_growth.rate != 0.0 ? table + numbers.query_factor : nullptr,
+      .position_floats = positions_.record_floats(),
+      .rope_dim = shape.rope.dim,
+      .pairing = shape.rope.pairing,
+      .epsilon = step_.config().norm_eps};
+  const AttentionKernels& kernels = shapes_[shape_of_layer_[part.layer]].kernels;
+  const uint32_t blocks = DivideUp(shape.head_count + 2 * shape.kv_head_count, gpu::kRowWarps);
+  step_.device().Launch(kernels.prepare, {rows, blocks, gpu::kRowWarps, gpu::kRoomsBytes}, params);
+  if (!kv_.layout().staged()) return;
   step_.device().Launch(
-      gpu::KernelId::quantize_keys, std::min(rows, input.max_passed_units), shape.kv_head_count,
-      gpu::QuantizeKeysParams{step_.Numbers<uint32_t>(input.unit_count),
-                              step_.Numbers<gpu::CompleteUnit>(input.units), kv, shape.head_dim});
+      kernels.quantize,
+      {kv_.MostCompleteUnits(rows), shape.kv_head_count, DivideUp(shape.head_dim, 64), 0},
+      {params.site, kv_.complete_units()});
 }
 
-void GpuAttention::Attend(uint32_t rows, const Attention& shape, const gpu::LayerKv& kv) {
-  const Plan& plan = PlanOf(shape);
-  const auto* const row_states =
-      reinterpret_cast<const gpu::RowStates*>(scratch_.plans + plan.offset);
-  gpu::AttendParams attend = {};
-  attend.rows = step_.rows();
-  attend.row_stride = step_.input().row_bytes;
-  attend.pieces = reinterpret_cast<const gpu::AttendPiece*>(row_states + rows);
-  attend.q = scratch_.q;
-  attend.states = scratch_.states;
-  attend.kv = kv;
-  attend.heads = shape.head_count;
-  attend.kv_heads = shape.kv_head_count;
-  attend.head_dim = shape.head_dim;
-  attend.window = shape.window;
-  attend.scale = static_cast<float>(shape.scale);
-  attend.cap = static_cast<float>(shape.cap);
-  // A graph is recorded for a number of rows, so the grid has room for the most pieces that they can have.
-  step_.device().Launch(AttendKernel(layout_.types),
-                        (rows + plan.limits.shares) * BlocksAPiece(shape), 1, attend);
-
-  gpu::JoinChunksParams join = {};
-  join.rows = row_states;
-  join.states = scratch_.states;
-  join.records = step_.scratch().records;
-  join.values = step_.scratch().floats;
-  join.heads = shape.head_count;
-  join.head_dim = shape.head_dim;
-  join.v_type = kv.v_type;
-  const uint32_t heads_a_block = shape.head_dim % kActivationBlock == 0 ? 1 : 2;
-  step_.device().Launch(gpu::KernelId::join_chunks, rows, shape.head_count / heads_a_block, join);
+void GpuAttention::LaunchResult(AttendedRows which, uint32_t rows, bool has_many_rows,
+                                const Attention& shape, const BoundPart& part) const {
+  const Shape& own = shapes_[shape_of_layer_[part.layer]];
+  const PlanLists* const lists = step_.input().device(own.plans[IndexOf(which)].lists);
+  const gpu::AttentionSite site = SiteOf(shape, part.layer);
+  for (const TileKind kind : kTileKinds) {
+    const AttentionKernels::Attend& attend = own.kernels.attend[kind];
+    // Only rows of short runs are in small tiles.
+    const uint32_t most_few = step_.limits().max_sequences * (own.pieces.options().many_rows - 1);
+    const uint32_t pieces =
+        own.pieces.MostPieces(kind, kind == kFewRows ? std::min(rows, most_few) : rows);
+    if (pieces == 0 || (kind == kManyRows && !has_many_rows)) continue;
+    step_.device().Launch(attend.kernel,
+                          {pieces * attend.blocks, 1, attend.warps, attend.shared_bytes},
+                          {site, &lists->pieces[kind], states_, attend.band_heads, shape.window,
+                           static_cast<float>(shape.scale), static_cast<float>(shape.cap)});
+  }
+  const GpuWeights::Stack& output = step_.weights().stack(part.matrix(Attention::kOutput));
+  uint32_t heads = gpu::kSpanColumns / std::gcd(gpu::kSpanColumns, shape.head_dim);
+  if (rows > kFewCollectedRows) heads = std::max(heads, gpu::kRowWarps);
+  const gpu::CollectParams collect = {site.input,     &lists->states,
+                                      states_,        step_.ActivationsFor(output, rows),
+                                      shape.head_dim, std::min(heads, shape.head_count),
+                                      site.kv.v_type};
+  step_.device().Launch(
+      own.kernels.collect,
+      {rows, DivideUp(shape.head_count, heads), collect.warps(), collect.shared_bytes()}, collect);
+  step_.MultiplyResult(output, collect.to);
 }
 
 void GpuAttention::Count(const Batch& batch, StepCounters& counters) const {
-  for (uint32_t g = 0; g < layout_.group_count(); ++g) {
-    const KvGroup& group = layout_.groups[g];
-    const uint64_t layer_bytes =
-        group.kv_heads * (layout_.k_unit_bytes(g) + layout_.v_unit_bytes(g));
-    counters.kv_written_bytes +=
-        batch.row_count() * group.layers.size() * layer_bytes / kUnitTokens;
+  const KvLayout& layout = kv_.layout();
+  const uint64_t rows = batch.row_count();
+  for (uint32_t g = 0; g < layout.group_count(); ++g) {
+    const KvGroup& group = layout.groups[g];
+    const uint64_t layer_bytes = group.kv_heads * (layout.k_unit_bytes(g) + layout.v_unit_bytes(g));
+    counters.kv_written_bytes += rows * group.layers.size() * layer_bytes / kUnitTokens;
     for (const uint32_t layer : group.layers) {
-      const Attention& shape = *config_.layers[layer].Find<Attention>();
-      counters.kv_read_bytes += PlanOf(shape).read_units * SlicesOf(shape) * layer_bytes;
+      const AttendedRows which =
+          layer == last_layer_ ? AttendedRows::kWithLogits : AttendedRows::kAll;
+      counters.kv_read_bytes +=
+          shapes_[shape_of_layer_[layer]].plans[IndexOf(which)].read_units * layer_bytes;
     }
   }
 }

@@ -9,26 +9,21 @@
 #include <string_view>
 #include <vector>
 
-#include "gpu/kernel_list.h"
-#include "kv/layout.h"
+#include "base/status.h"
 #include "model/batch.h"
-#include "model/config/model_config.h"
+#include "model/gpu/attention_kernels.h"
 #include "model/gpu/attention_pieces.h"
+#include "model/gpu/kv_memory.h"
 #include "model/gpu/step.h"
+#include "model/position_table.h"
 #include "model/scratch_layout.h"
 #include "model/step_counters.h"
 #include "model/weights.h"
 
 namespace kvasir {
 
-// Where the KV of one group lies on the device.
-struct GpuKvGroup {
-  std::byte* blocks = nullptr;
-  size_t block_bytes = 0;
-  // Staged keys: an f16 unit for each SequenceId (its newest keys), then those that a step passes.
-  std::byte* staged = nullptr;
-  size_t staged_bytes = 0;  // Size of one unit in all layers.
-};
+// The rows whose attention a layer computes. The last one needs only those with logits.
+enum class AttendedRows : uint8_t { kAll, kWithLogits };
 
 class GpuAttention {
  public:
@@ -54,53 +49,67 @@ class GpuAttention {
                                                    "query_growth_rate",
                                                    "query_growth_period"};
 
-  struct Scratch {
-    float* q = nullptr;  // [rows, q_width]
-    float* k = nullptr;  // [rows, kv_width]
-    float* v = nullptr;
-    float* states = nullptr;     // [states][heads][StateFloats]
-    std::byte* plans = nullptr;  // For each Plan: gpu::RowStates, then gpu::AttendPiece.
-  };
+  // Both references must outlive this object.
+  GpuAttention(const GpuKvMemory& kv, GpuStep& step);
+  void LayOut(ScratchLayout& layout);
+  // Fills the table of RoPE's angles, for positions below `positions`. It takes TableBytes.
+  Status Allocate(uint32_t positions);
+  size_t TableBytes(uint32_t positions) const;
 
-  // All references must outlive this object. `kv` has an entry for each group.
-  GpuAttention(const ModelConfig& config, const KvLayout& layout, std::span<const GpuKvGroup> kv,
-               GpuStep& step)
-      : config_(config), layout_(layout), kv_(kv), step_(step) {}
-  static Scratch LayOut(const ModelConfig& config, const StepLimits& limits, ScratchLayout& layout);
-  void set_scratch(const Scratch& scratch) { scratch_ = scratch; }
-  Status AllocateOnHost(const StepLimits& limits);
+  // Divides the step's attention into pieces, and adds them to its input. `rows` are the step's.
+  void Plan(const Batch& batch, std::span<const gpu::StepRow> rows);
+  // Whether the plan has tiles of kManyRows, and whether one of so many rows can have them.
+  bool HasManyRows(AttendedRows which) const;
+  bool CanHaveManyRows(uint32_t rows) const;
 
-  // Divides the step's attention into pieces, and queues their copies to the device.
-  void Send(const Batch& batch);
-
-  // Stores the KV of the step's activations, and adds the part's result to the stream.
-  void Launch(uint32_t rows, const Attention& shape, const BoundPart& part);
+  // Stores the KV of the heads in the step's projected(), and prepares their queries.
+  void LaunchHeads(uint32_t rows, const Attention& shape, const BoundPart& part) const;
+  // Attends, and multiplies the result. The launches suit any plan for up to `rows` rows, but
+  // without `has_many_rows` only one that has no such tiles.
+  void LaunchResult(AttendedRows which, uint32_t rows, bool has_many_rows, const Attention& shape,
+                    const BoundPart& part) const;
 
   // Adds the bytes of KV that the kernels of all layers read and write by their construction.
   void Count(const Batch& batch, StepCounters& counters) const;
 
  private:
-  // The pieces of all layers that have the same window and heads.
-  struct Plan {
-    const Attention* shape;
-    PieceLimits limits;
-    size_t offset;            // In Scratch::plans and host_plans_.
-    uint64_t read_units = 0;  // In the last step.
+  // Where the kernels find a plan: the pieces by TileKind, and the states of the rows.
+  struct PlanLists {
+    gpu::InputList pieces[2];
+    gpu::InputList states;
+  };
+  struct PlacedPlan {
+    GpuStepInput::Place<PlanLists> lists;
+    uint64_t read_units = 0;  // In the last step, for each KV head.
+  };
+  // The layers that have the same kernels and pieces.
+  struct Shape {
+    const Attention& attention;
+    uint32_t kv_group;
+    AttentionKernels kernels;
+    AttentionPieces pieces;
+    PlacedPlan plans[2];  // By AttendedRows.
   };
 
-  const Plan& PlanOf(const Attention& shape) const;
-  gpu::LayerKv KvOf(const Attention& shape, uint32_t layer) const;
-  void PrepareHeads(uint32_t rows, const Attention& shape, const BoundPart& part,
-                    const gpu::LayerKv& kv);
-  void Attend(uint32_t rows, const Attention& shape, const gpu::LayerKv& kv);
+  uint32_t FindOrAddShape(const Attention& attention, uint32_t kv_group);
+  void PlanRows(AttendedRows which, const Batch& batch, std::span<const gpu::StepRow> rows,
+                Shape& shape);
+  gpu::AttentionSite SiteOf(const Attention& shape, uint32_t layer) const;
 
-  const ModelConfig& config_;
-  const KvLayout& layout_;
-  const std::span<const GpuKvGroup> kv_;
+  const GpuKvMemory& kv_;
   GpuStep& step_;
-  Scratch scratch_;
-  std::vector<Plan> plans_;
-  gpu::Device::Memory host_plans_;
+  const PositionTable positions_;
+  std::vector<Shape> shapes_;
+  std::vector<uint32_t> shape_of_layer_;
+  uint32_t last_layer_ = 0;  // That has attention.
+
+  uint8_t* queries_ = nullptr;
+  gpu::States states_ = {};
+  gpu::Device::Memory position_table_;
+  uint32_t position_count_ = 0;
+
+  std::vector<uint32_t> order_;  // Of the step's sequences.
+  std::vector<AttendedRun> runs_, ordered_runs_;
 };
 
 }  // namespace kvasir

@@ -7,7 +7,6 @@
 
 #include "model/config/model_config.h"
 #include "model/gpu/step.h"
-#include "model/scratch_layout.h"
 #include "model/weights.h"
 
 namespace kvasir {
@@ -17,21 +16,15 @@ class GpuFeedForward {
   // The settings that it applies (support.h).
   static constexpr std::string_view kSettings[] = {"d_ffn", "activation", "fused_gate_up"};
 
-  struct Scratch {
-    float* gate = nullptr;  // [rows, width]
-    float* up = nullptr;
-  };
+  // `step` must outlive it.
+  explicit GpuFeedForward(const GpuStep& step)
+      : step_(step), activate_(step.device().Require<gpu::ActivateParams>("activate")) {}
 
-  explicit GpuFeedForward(GpuStep& step) : step_(step) {}  // `step` must outlive it.
-  static Scratch LayOut(const ModelConfig& config, const StepLimits& limits, ScratchLayout& layout);
-  void set_scratch(const Scratch& scratch) { scratch_ = scratch; }
-
-  // Adds the part's result for the step's activations to the stream.
-  void Launch(uint32_t rows, const FeedForward& network, const BoundPart& part);
+  void Launch(GpuStream& stream, const FeedForward& network, const BoundPart& part) const;
 
  private:
-  GpuStep& step_;
-  Scratch scratch_;
+  const GpuStep& step_;
+  const gpu::Kernel<gpu::ActivateParams> activate_;
 };
 
 }  // namespace kvasir

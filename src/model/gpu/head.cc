@@ -1,7 +1,6 @@
 #include "model/gpu/head.h"
 
 #include <algorithm>
-#include <bit>
 #include <limits>
 #include <utility>
 
@@ -20,118 +19,109 @@ float* FloatsOf(const gpu::Device::Memory& memory) {
 uint32_t LargestOnly(const BatchSequence& sequence, uint32_t vocab_size) {
   if (sequence.may_read_all) return 0;  // Fetching the row later would be a second wait.
   // The device lists more than that, often twice as many; all of them if there are too few blocks.
-  const size_t most = std::min<size_t>(gpu::kMostFound / 3, LogitsBlocks(vocab_size));
+  const size_t most = std::min<size_t>(gpu::LargestLogits::kCapacity / 3, LogitsBlocks(vocab_size));
   return sequence.largest_only <= most ? sequence.largest_only : 0;
 }
 
 }  // namespace
 
-GpuHead::Scratch GpuHead::LayOut(const ModelConfig& config, const StepLimits& limits,
-                                 ScratchLayout& layout) {
-  const size_t rows = limits.max_logits_rows;
-  return {.logits = layout.Take<float>(rows * config.vocab_size),
-          .maxima = layout.Take<float>(rows * LogitsBlocks(config.vocab_size)),
-          .found = layout.Take<int32_t>(rows * gpu::kFoundNumbers),
-          .hidden = layout.Take<float>(rows * config.d_model)};
+GpuHead::GpuHead(const Weights& weights, GpuStep& step)
+    : config_(step.config()),
+      weights_(weights),
+      step_(step),
+      device_(step.device()),
+      finish_(device_.Require<gpu::LogitsParams>("finish_logits")),
+      find_largest_(device_.Require<gpu::LargestParams>("find_largest")),
+      sources_(step.input().Reserve<uint32_t>(step.limits().max_logits_rows)),
+      wanted_(step.input().Reserve<uint32_t>(step.limits().max_logits_rows)) {}
+
+void GpuHead::LayOut(ScratchLayout& layout) {
+  const size_t rows = step_.limits().max_logits_rows;
+  const uint32_t stride = weights_.head().panel_count() * kPanelRows;
+  logits_ = {layout.Take<float>(rows * stride),
+             layout.Take<float>(rows * LogitsBlocks(config_.vocab_size)), config_.vocab_size,
+             stride, static_cast<float>(config_.logit_cap)};
+  hidden_ = layout.Take<float>(rows * config_.d_model);
 }
 
-Status GpuHead::AllocateOnHost(size_t max_rows) {
+Status GpuHead::Allocate() {
+  const size_t rows = step_.limits().max_logits_rows;
   KV_ASSIGN_OR_RETURN(host_logits_,
-                      device_.AllocateOnHost(max_rows * config_.vocab_size * sizeof(float)));
-  KV_ASSIGN_OR_RETURN(
-      host_maxima_,
-      device_.AllocateOnHost(max_rows * LogitsBlocks(config_.vocab_size) * sizeof(float)));
-  KV_ASSIGN_OR_RETURN(host_found_,
-                      device_.AllocateOnHost(max_rows * gpu::kFoundNumbers * sizeof(int32_t)));
-  KV_ASSIGN_OR_RETURN(host_hidden_,
-                      device_.AllocateOnHost(max_rows * config_.d_model * sizeof(float)));
-  slots_.reserve(max_rows);
-  contents_.resize(max_rows);
-  for (RowContent& content : contents_) content.largest.reserve(gpu::kMostFound);
+                      device_.AllocateOnHost(rows * config_.vocab_size * sizeof(float)));
+  KV_ASSIGN_OR_RETURN(host_maxima_, device_.AllocateOnHost(rows * LogitsBlocks(config_.vocab_size) *
+                                                           sizeof(float)));
+  KV_ASSIGN_OR_RETURN(host_largest_, device_.AllocateOnHost(rows * sizeof(gpu::LargestLogits)));
+  KV_ASSIGN_OR_RETURN(host_hidden_, device_.AllocateOnHost(rows * config_.d_model * sizeof(float)));
+  is_hidden_.reserve(rows);
+  contents_.resize(rows);
+  for (RowContent& content : contents_) content.largest.reserve(gpu::LargestLogits::kCapacity);
   return OkStatus();
 }
 
-void GpuHead::Plan(const Batch& batch) {
-  uint32_t* const sources = step_.HostNumbers<uint32_t>(0);
-  slots_.resize(batch.logits_row_count());
-  rows_ = hidden_rows_ = 0;
+void GpuHead::Plan(const Batch& batch, uint32_t rows) {
+  uint32_t* const sources = step_.input().host(sources_);
+  uint32_t* const wanted = step_.input().host(wanted_);
+  std::fill_n(sources, rows, 0);
+  std::fill_n(wanted, rows, 0);
+  is_hidden_.clear();
+  uint32_t first = 0;
   for (const BatchSequence& sequence : batch.sequences) {
-    if (sequence.hidden_only) hidden_rows_ += sequence.tokens.size() - sequence.logits_begin;
-  }
-  uint32_t next_hidden = static_cast<uint32_t>(slots_.size()) - hidden_rows_;
-  uint32_t row = 0, logits_row = 0;
-  for (const BatchSequence& sequence : batch.sequences) {
-    for (uint32_t i = 0; i < sequence.tokens.size(); ++i, ++row) {
-      if (i < sequence.logits_begin) continue;
-      const uint32_t slot = sequence.hidden_only ? next_hidden++ : rows_++;
-      slots_[logits_row++] = slot;
-      sources[slot] = row;
-      Wanted()[slot] = LargestOnly(sequence, config_.vocab_size);
+    for (uint32_t i = sequence.logits_begin; i < sequence.tokens.size(); ++i) {
+      sources[is_hidden_.size()] = first + i;
+      if (!sequence.hidden_only)
+        wanted[is_hidden_.size()] = LargestOnly(sequence, config_.vocab_size);
+      is_hidden_.push_back(sequence.hidden_only);
     }
+    first += static_cast<uint32_t>(sequence.tokens.size());
   }
 }
 
-void GpuHead::LaunchHidden(const BoundPart& last) {
-  if (hidden_rows_ == 0) return;
-  gpu::NormalizeParams normalize = step_.Normalizing(&last, weights_.output_norm());
-  normalize.sources = step_.Numbers<uint32_t>(0) + rows_;
-  normalize.hidden = scratch_.hidden;
-  device_.Launch(gpu::KernelId::normalize, hidden_rows_, 1, normalize);
+void GpuHead::Launch(GpuStream& stream) const {
+  const GpuWeights::Stack& head = step_.weights().stack(weights_.head());
+  const gpu::Activations x = step_.ActivationsFor(head, stream.rows);
+  step_.Normalize(stream, weights_.output_norm(), x, static_cast<float>(config_.logit_scale),
+                  hidden_);
+  step_.Multiply(head, x, logits_.logits);
+
+  const uint32_t rows = stream.rows;
+  const auto blocks = static_cast<uint32_t>(LogitsBlocks(config_.vocab_size));
+  device_.Launch(finish_, {rows, gpu::DivideUp(blocks, gpu::kRowWarps), gpu::kRowWarps, 0},
+                 logits_);
+  const gpu::LargestParams params = {logits_, step_.input().device(wanted_),
+                                     reinterpret_cast<gpu::LargestLogits*>(host_largest_.data()),
+                                     FloatsOf(host_logits_), FloatsOf(host_maxima_)};
+  device_.Launch(find_largest_, {rows, 1, gpu::kRowWarps, params.shared_bytes()}, params);
 }
 
-void GpuHead::Launch(uint32_t rows, const BoundPart& last) {
-  gpu::NormalizeParams normalize = step_.Normalizing(&last, weights_.output_norm());
-  normalize.sources = step_.Numbers<uint32_t>(0);
-  normalize.scale = static_cast<float>(config_.logit_scale);
-  device_.Launch(gpu::KernelId::normalize, rows, 1, normalize);
-  const GpuStep::Product product{&weights_.head(), scratch_.logits, config_.vocab_size};
-  step_.Multiply(rows, /*add=*/false, {&product, 1});
-  gpu::LogitsParams finish = {};
-  finish.logits = scratch_.logits;
-  finish.maxima = scratch_.maxima;
-  finish.vocab = config_.vocab_size;
-  finish.cap = static_cast<float>(config_.logit_cap);
-  const uint32_t blocks = static_cast<uint32_t>(LogitsBlocks(config_.vocab_size));
-  device_.Launch(gpu::KernelId::finish_logits, rows, gpu::DivideUp(blocks, gpu::kRowWarps), finish);
-  device_.Launch(
-      gpu::KernelId::find_largest, rows, 1,
-      gpu::LargestParams{scratch_.logits, scratch_.maxima,
-                         step_.Numbers<uint32_t>(step_.input().wanted), scratch_.found,
-                         FloatsOf(host_logits_), FloatsOf(host_maxima_), config_.vocab_size});
-}
-
-// Queues copies of the logits that the caller may read: whole rows, or only the largest.
+// The device writes the largest logits to the host by itself.
 void GpuHead::Receive() {
-  for (uint32_t row = 0; row < rows_; ++row) {
-    if (Wanted()[row] == 0) ReceiveRow(row);
+  for (uint32_t row = 0; row < is_hidden_.size(); ++row) {
+    if (!is_hidden_[row] && step_.input().host(wanted_)[row] == 0) ReceiveRow(row);
   }
-  device_.Copy(host_found_.data(), scratch_.found, rows_ * gpu::kFoundNumbers * sizeof(int32_t));
-  if (hidden_rows_ == 0) return;
-  device_.Copy(host_hidden_.data(), scratch_.hidden,
-               size_t{hidden_rows_} * config_.d_model * sizeof(float));
+  if (std::ranges::count(is_hidden_, true) == 0) return;
+  device_.Copy(host_hidden_.data(), hidden_, is_hidden_.size() * config_.d_model * sizeof(float));
 }
 
 void GpuHead::ReceiveRow(uint32_t row) {
   const size_t vocab = config_.vocab_size;
   const size_t blocks = LogitsBlocks(vocab);
-  device_.Copy(FloatsOf(host_logits_) + row * vocab, scratch_.logits + row * vocab,
+  device_.Copy(FloatsOf(host_logits_) + row * vocab, logits_.logits + size_t{row} * logits_.stride,
                vocab * sizeof(float));
-  device_.Copy(FloatsOf(host_maxima_) + row * blocks, scratch_.maxima + row * blocks,
+  device_.Copy(FloatsOf(host_maxima_) + row * blocks, logits_.maxima + row * blocks,
                blocks * sizeof(float));
   contents_[row].is_whole = true;
 }
 
 void GpuHead::Finish() {
-  for (uint32_t row = 0; row < rows_; ++row) {
-    if (Wanted()[row] > 0) SetLargest(row);
+  for (uint32_t row = 0; row < is_hidden_.size(); ++row) {
+    if (step_.input().host(wanted_)[row] > 0) SetLargest(row);
   }
 }
 
 // Puts the largest logits, which the device has listed, into their row.
 void GpuHead::SetLargest(uint32_t row) {
-  const int32_t* const found =
-      reinterpret_cast<const int32_t*>(host_found_.data()) + size_t{row} * gpu::kFoundNumbers;
-  if (found[0] > static_cast<int32_t>(gpu::kMostFound)) {
+  const auto& found = reinterpret_cast<const gpu::LargestLogits*>(host_largest_.data())[row];
+  if (found.count > gpu::LargestLogits::kCapacity) {
     contents_[row].is_whole = true;  // The kernel has sent all of it.
     return;
   }
@@ -146,9 +136,7 @@ void GpuHead::SetLargest(uint32_t row) {
     values[index] = maxima[index / kLogitsBlock] = kMinusInfinity;
   }
   largest.clear();
-  for (int32_t i = 0; i < found[0]; ++i) {
-    const uint32_t index = static_cast<uint32_t>(found[1 + 2 * i]);
-    const float value = std::bit_cast<float>(found[2 + 2 * i]);
+  for (const auto [index, value] : std::span(found.entries, found.count)) {
     largest.push_back(index);
     values[index] = value;
     float& maximum = maxima[index / kLogitsBlock];
@@ -156,32 +144,27 @@ void GpuHead::SetLargest(uint32_t row) {
   }
 }
 
-uint32_t GpuHead::SlotOf(uint32_t row) const {
-  KV_CHECK_LT(slots_.at(row), rows_);
-  return slots_[row];
-}
-
 std::span<const float> GpuHead::logits(uint32_t row) const {
-  return {FloatsOf(host_logits_) + size_t{SlotOf(row)} * config_.vocab_size, config_.vocab_size};
+  KV_CHECK(!is_hidden_.at(row));
+  return {FloatsOf(host_logits_) + size_t{row} * config_.vocab_size, config_.vocab_size};
 }
 
 LogitsRow GpuHead::logits_row(uint32_t row) const {
   const size_t blocks = LogitsBlocks(config_.vocab_size);
-  const float* const maxima = FloatsOf(host_maxima_) + SlotOf(row) * blocks;
-  return {logits(row), {maxima, blocks}, {}};
+  return {logits(row), {FloatsOf(host_maxima_) + row * blocks, blocks}, {}};
 }
 
 LogitsRow GpuHead::AllLogits(uint32_t row) {
-  if (!contents_[SlotOf(row)].is_whole) {
-    ReceiveRow(SlotOf(row));
+  if (!contents_[row].is_whole) {
+    ReceiveRow(row);
     device_.Synchronize();
   }
   return logits_row(row);
 }
 
 std::span<const float> GpuHead::hidden(uint32_t row) const {
-  KV_CHECK_GE(slots_.at(row), rows_);
-  return {FloatsOf(host_hidden_) + size_t{slots_[row] - rows_} * config_.d_model, config_.d_model};
+  KV_CHECK(is_hidden_.at(row));
+  return {FloatsOf(host_hidden_) + size_t{row} * config_.d_model, config_.d_model};
 }
 
 }  // namespace kvasir

@@ -10,6 +10,7 @@
 
 #include "base/status.h"
 #include "gpu/device.h"
+#include "gpu/row_params.h"
 #include "kernels/rows/logits_row.h"
 #include "model/batch.h"
 #include "model/config/model_config.h"
@@ -21,28 +22,20 @@ namespace kvasir {
 
 class GpuHead {
  public:
-  struct Scratch {
-    float* logits = nullptr;   // [logits rows, vocab]
-    float* maxima = nullptr;   // [logits rows, LogitsBlocks(vocab)]
-    int32_t* found = nullptr;  // [logits rows][kFoundNumbers]
-    float* hidden = nullptr;   // [logits rows, d_model]
-  };
+  // Both references must outlive this object.
+  GpuHead(const Weights& weights, GpuStep& step);
+  void LayOut(ScratchLayout& layout);
+  Status Allocate();
 
-  // All references must outlive this object.
-  GpuHead(const ModelConfig& config, const Weights& weights, GpuStep& step)
-      : config_(config), weights_(weights), step_(step), device_(step.device()) {}
-  static Scratch LayOut(const ModelConfig& config, const StepLimits& limits, ScratchLayout& layout);
-  void set_scratch(const Scratch& scratch) { scratch_ = scratch; }
-  Status AllocateOnHost(size_t max_rows);
-
-  // The order in a step: Plan writes to the step's input. LaunchHidden and then Launch, or a graph
-  // of it, compute. Receive queues the copies to the host, and Finish follows once they have ended.
-  void Plan(const Batch& batch);
-  uint32_t projected_rows() const { return rows_; }
-  void LaunchHidden(const BoundPart& last);
-  void Launch(uint32_t rows, const BoundPart& last);
+  // The order in a step: Plan writes to the step's input, for launches of `rows` rows. Launch, or a
+  // graph of it, computes. Receive queues the copies to the host, and Finish follows once they have ended.
+  void Plan(const Batch& batch, uint32_t rows);
+  void Launch(GpuStream& stream) const;
   void Receive();
   void Finish();
+
+  // The step's row for each row of logits, on the device.
+  const uint32_t* sources() const { return step_.input().device(sources_); }
 
   // As in ModelRunner.
   std::span<const float> logits(uint32_t row) const;
@@ -57,9 +50,6 @@ class GpuHead {
     std::vector<uint32_t> largest;  // The indices of those that are there.
   };
 
-  // [max_logits_rows] How many of the largest logits the device lists; 0: it sends the whole row.
-  uint32_t* Wanted() const { return step_.HostNumbers<uint32_t>(step_.input().wanted); }
-  uint32_t SlotOf(uint32_t row) const;
   void ReceiveRow(uint32_t row);
   void SetLargest(uint32_t row);
 
@@ -67,12 +57,17 @@ class GpuHead {
   const Weights& weights_;
   GpuStep& step_;
   gpu::Device& device_;
-  Scratch scratch_;
-  gpu::Device::Memory host_logits_, host_maxima_, host_found_, host_hidden_;
+  const gpu::Kernel<gpu::LogitsParams> finish_;
+  const gpu::Kernel<gpu::LargestParams> find_largest_;
+  const GpuStepInput::Place<uint32_t> sources_;
+  // How many of the largest logits the device lists for each row; 0: none.
+  const GpuStepInput::Place<uint32_t> wanted_;
+
+  gpu::LogitsParams logits_ = {};
+  float* hidden_ = nullptr;  // [logits rows, d_model]
+  gpu::Device::Memory host_logits_, host_maxima_, host_largest_, host_hidden_;
   std::vector<RowContent> contents_;  // [max_logits_rows]
-  uint32_t rows_ = 0;                 // Rows that got logits in the last step. They come first.
-  uint32_t hidden_rows_ = 0;          // Rows with hidden_only.
-  std::vector<uint32_t> slots_;       // [logits rows] The place in that order.
+  std::vector<bool> is_hidden_;       // [the step's logits rows] It has hidden_only.
 };
 
 }  // namespace kvasir

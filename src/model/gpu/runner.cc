@@ -1,193 +1,146 @@
 #include "model/gpu/runner.h"
 
 #include <algorithm>
+#include <bit>
 #include <utility>
 #include <variant>
 
 #include "base/check.h"
 #include "model/gpu/support.h"
-#include "model/scratch_layout.h"
 
 namespace kvasir {
 namespace {
 
-constexpr uint32_t kMaxGraphRows = 64;  // In larger steps, launches cost little.
+// Graphs cover a full batch of streams, and at least so many rows. In larger steps, launches cost little.
+constexpr uint32_t kLeastGraphRows = 64;
 // The driver does not say how much memory a graph needs. This estimate allows 8 KiB for each launch.
-constexpr size_t kGraphBytesALayer = 12 * 8192;
-
-struct AllScratch {
-  GpuStep::Scratch step;
-  GpuAttention::Scratch attention;
-  GpuFeedForward::Scratch feed_forward;
-  GpuHead::Scratch head;
-  size_t bytes;
-};
-
-// Places the scratch memory of all units from `base` on. With a null base it only measures.
-AllScratch LayOutScratch(const ModelConfig& config, const StepLimits& limits, bool with_floats,
-                         std::byte* base) {
-  ScratchLayout layout(base, kGpuAlignment);
-  return {GpuStep::LayOut(config, limits, with_floats, layout),
-          GpuAttention::LayOut(config, limits, layout),
-          GpuFeedForward::LayOut(config, limits, layout), GpuHead::LayOut(config, limits, layout),
-          layout.used()};
-}
+constexpr size_t kGraphBytesAPart = 7 * 8192;
 
 }  // namespace
 
 GpuModelRunner::GpuModelRunner(ModelConfig config, const Weights& weights,
-                               const gpu::Device::Memory& device_weights, const KvLayout& layout,
+                               const GpuWeights& device_weights, KvLayout layout,
                                uint32_t max_sequences, const StepLimits& limits,
                                gpu::Device& device)
     : config_(std::move(config)),
       weights_(weights),
-      layout_(layout),
-      limits_(limits),
-      max_sequences_(max_sequences),
+      layout_(std::move(layout)),
       device_(device),
       parts_(weights.Bind(config_)),
-      kv_(layout.group_count()),
-      copying_(layout.group_count()),
-      step_(config_, weights, device_weights, layout_, limits, device),
-      attention_(config_, layout_, kv_, step_),
-      feed_forward_(step_),
-      head_(config_, weights, step_) {}
-
-GpuModelRunner::~GpuModelRunner() {
-  device_.WaitForCopiesAside();
-  device_.Synchronize();
-}
-
-StatusOr<gpu::Device::Memory> GpuModelRunner::SendWeights(const Weights& weights,
-                                                          gpu::Device& device) {
-  KV_ASSIGN_OR_RETURN(gpu::Device::Memory memory, device.Allocate(weights.bytes().size()));
-  device.Copy(memory.data(), weights.bytes().data(), weights.bytes().size());
-  device.Synchronize();
-  return memory;
-}
+      last_attention_(static_cast<size_t>(std::ranges::find(parts_, true, &BoundPart::keeps_last) -
+                                          parts_.begin())),
+      units_(config_, weights, device_weights, layout_, max_sequences, limits, device) {}
 
 StatusOr<std::unique_ptr<GpuModelRunner>> GpuModelRunner::Create(
-    const ModelConfig& config, const Weights& weights, const gpu::Device::Memory& device_weights,
+    const ModelConfig& config, const Weights& weights, const GpuWeights& device_weights,
     const KvLayout& layout, std::span<const uint32_t> block_counts, uint32_t max_sequences,
     const StepLimits& limits, gpu::Device& device) {
   KV_CHECK_GT(limits.max_rows, 0u);
   KV_CHECK_GT(limits.max_logits_rows, 0u);
-  KV_CHECK_EQ(device_weights.size(), weights.bytes().size());
   KV_RETURN_IF_ERROR(CheckGpuSupport(config, layout));
-  // Kernels address a row's activations with 31 bits.
-  const uint64_t widest = GpuStep::WidestInput(config);
-  const uint64_t most_rows = (uint64_t{1} << 31) / (widest * sizeof(float)) - 1;
-  if (limits.max_rows > most_rows) {
-    return InvalidArgument(
-        "a GPU can compute {} tokens of this model in a step, not {}; lower "
-        "--max-batch-tokens",
-        most_rows, limits.max_rows);
-  }
   std::unique_ptr<GpuModelRunner> runner(
       new GpuModelRunner(config, weights, device_weights, layout, max_sequences, limits, device));
-  KV_RETURN_IF_ERROR(runner->AllocateKv(block_counts));
-  KV_RETURN_IF_ERROR(runner->AllocateScratch());
+  KV_RETURN_IF_ERROR(runner->units_.Allocate(block_counts));
   KV_RETURN_IF_ERROR(runner->RecordGraphs());
   return runner;
 }
 
-Status GpuModelRunner::AllocateKv(std::span<const uint32_t> block_counts) {
-  KV_CHECK_EQ(block_counts.size(), layout_.groups.size());
-  const size_t staged_units = max_sequences_ + step_.input().max_passed_units;
-  const auto lay_out = [&](std::byte* base) {
-    ScratchLayout pieces(base, kGpuAlignment);
-    for (uint32_t g = 0; g < layout_.group_count(); ++g) {
-      GpuKvGroup& memory = kv_[g];
-      memory.block_bytes = layout_.block_bytes(g);
-      memory.staged_bytes = layout_.staged() ? layout_.newest_keys_bytes(g) : 0;
-      memory.blocks = pieces.Take<std::byte>(block_counts[g] * memory.block_bytes);
-      memory.staged = pieces.Take<std::byte>(staged_units * memory.staged_bytes);
-      copying_[g].resize(block_counts[g]);
+size_t GpuModelRunner::ScratchBytes(const ModelConfig& config, const Weights& weights,
+                                    const KvLayout& layout, uint32_t max_sequences,
+                                    const StepLimits& limits, gpu::Device& device) {
+  const GpuWeights none;
+  GpuModelRunner runner(config, weights, none, layout, max_sequences, limits, device);
+  size_t bytes = runner.units_.MeasureBytes();
+  for (const Half& half : runner.RecordedHalves()) {
+    bytes += kGraphBytesAPart * (half.which == AttendedRows::kAll ? runner.parts_.size() : 3);
+  }
+  return bytes;
+}
+
+uint32_t GpuModelRunner::MostGraphRows(AttendedRows which) const {
+  const StepLimits& own = limits();
+  const uint32_t of_body = std::max({kLeastGraphRows, own.max_sequences, own.max_logits_rows});
+  return std::min(which == AttendedRows::kAll ? of_body : own.max_logits_rows, own.max_rows);
+}
+
+// The rows of the smallest graph that has room for so many, or the same number if there is none.
+// The tensor cores take eight rows at a time, and larger sizes are up to a quarter apart.
+uint32_t GpuModelRunner::FilledRows(AttendedRows which, uint32_t rows) const {
+  const uint32_t most = MostGraphRows(which);
+  if (rows == 0 || rows >= most) return rows;
+  const uint32_t step = std::max(std::bit_floor(rows) / 4, 8u);
+  return std::min(rows <= 8 ? std::bit_ceil(rows) : gpu::RoundUp(rows, step), most);
+}
+
+std::vector<GpuModelRunner::Half> GpuModelRunner::RecordedHalves() const {
+  std::vector<Half> halves;
+  for (const AttendedRows which : {AttendedRows::kAll, AttendedRows::kWithLogits}) {
+    for (uint32_t rows = 1; rows <= MostGraphRows(which); rows = FilledRows(which, rows + 1)) {
+      halves.push_back({which, rows, false});
+      if (units_.attention.CanHaveManyRows(rows)) halves.push_back({which, rows, true});
     }
-    return pieces.used();
-  };
-  KV_ASSIGN_OR_RETURN(kv_memory_, device_.Allocate(lay_out(nullptr)));
-  lay_out(kv_memory_.data());
-  return OkStatus();
-}
-
-size_t GpuModelRunner::ScratchBytes(const ModelConfig& config, const KvLayout& layout,
-                                    uint32_t max_sequences, const StepLimits& limits) {
-  const GpuStepInput input(config, layout, limits, PositionTable(config));
-  size_t bytes = LayOutScratch(config, limits, /*with_floats=*/true, nullptr).bytes;
-  bytes += limits.max_rows * input.row_bytes + input.number_bytes;
-  bytes +=
-      kGraphBytesALayer * (config.layer_count() + 1) * std::min(kMaxGraphRows, limits.max_rows);
-  return bytes + (max_sequences + input.max_passed_units) * layout.newest_keys_bytes();
-}
-
-Status GpuModelRunner::AllocateScratch() {
-  const bool with_floats = weights_.has_float_matrices();
-  KV_ASSIGN_OR_RETURN(
-      scratch_, device_.Allocate(LayOutScratch(config_, limits_, with_floats, nullptr).bytes));
-  const AllScratch all = LayOutScratch(config_, limits_, with_floats, scratch_.data());
-  step_.set_scratch(all.step);
-  attention_.set_scratch(all.attention);
-  feed_forward_.set_scratch(all.feed_forward);
-  head_.set_scratch(all.head);
-  KV_RETURN_IF_ERROR(step_.AllocateInput());
-  KV_RETURN_IF_ERROR(attention_.AllocateOnHost(limits_));
-  return head_.AllocateOnHost(limits_.max_logits_rows);
-}
-
-void GpuModelRunner::Run(const Batch& batch) {
-  CheckBatch(batch, config_, layout_, limits_);
-  const uint32_t rows = batch.row_count();
-  head_.Plan(batch);
-  const uint32_t logits_rows = head_.projected_rows();
-  if (rows == 0) return;
-  SendStep(batch);
-  weights_.CheckIntact();  // SendStep has read the embeddings.
-  attention_.Send(batch);
-  if (needs_copies_) device_.WaitForCopiesAside();
-  if (rows > layer_graphs_.size()) {
-    LaunchLayers(rows);
-  } else {
-    device_.Launch(layer_graphs_[rows - 1]);
   }
-  head_.LaunchHidden(parts_.back());
-  if (logits_rows > head_graphs_.size()) {
-    head_.Launch(logits_rows, parts_.back());
-  } else if (logits_rows > 0) {
-    device_.Launch(head_graphs_[logits_rows - 1]);
-  }
-  head_.Receive();
-  device_.Synchronize();
-  if (needs_copies_) ForgetCopies();
-  CountStep(batch);
-  head_.Finish();
+  return halves;
 }
 
 Status GpuModelRunner::RecordGraphs() {
-  for (uint32_t rows = 1; rows <= std::min(kMaxGraphRows, limits_.max_rows); ++rows) {
+  for (const Half& half : RecordedHalves()) {
     device_.BeginRecording();
-    LaunchLayers(rows);
-    KV_ASSIGN_OR_RETURN(layer_graphs_.emplace_back(), device_.EndRecording());
-    if (rows > limits_.max_logits_rows) continue;
-    device_.BeginRecording();
-    head_.Launch(rows, parts_.back());
-    KV_ASSIGN_OR_RETURN(head_graphs_.emplace_back(), device_.EndRecording());
+    Launch(half);
+    KV_ASSIGN_OR_RETURN(graphs_[half], device_.EndRecording());
   }
   return OkStatus();
 }
 
-void GpuModelRunner::LaunchLayers(uint32_t rows) {
-  const BoundPart* before = nullptr;
-  for (const BoundPart& part : parts_) {
-    device_.Launch(gpu::KernelId::normalize, rows, 1,
-                   step_.Normalizing(before, part.vector(kNormRole)));
-    const Operation& operation = part.part.operation;
-    if (const auto* attention = std::get_if<Attention>(&operation)) {
-      attention_.Launch(rows, *attention, part);
+void GpuModelRunner::Run(const Batch& batch) {
+  CheckBatch(batch, config_, layout_, limits());
+  const uint32_t rows = FilledRows(AttendedRows::kAll, batch.row_count());
+  const uint32_t logits_rows = FilledRows(AttendedRows::kWithLogits, batch.logits_row_count());
+  if (rows == 0) return;
+  const uint64_t launches = device_.launch_count();
+  units_.BeginStep(batch, rows, logits_rows);
+  RunHalf(AttendedRows::kAll, rows);
+  if (logits_rows > 0) RunHalf(AttendedRows::kWithLogits, logits_rows);
+  units_.head.Receive();
+  totals_.launches += device_.launch_count() - launches;
+  CountStep(batch);
+  device_.Synchronize();
+  units_.kv.EndStep();
+  units_.head.Finish();
+}
+
+void GpuModelRunner::RunHalf(AttendedRows which, uint32_t rows) {
+  const Half half = {which, rows, units_.attention.HasManyRows(which)};
+  const auto graph = graphs_.find(half);
+  graph == graphs_.end() ? Launch(half) : device_.Launch(graph->second);
+}
+
+void GpuModelRunner::Launch(Half half) const {
+  const BoundPart& last = parts_[last_attention_];
+  const auto& shape = std::get<Attention>(last.part.operation);
+  if (half.which == AttendedRows::kAll) {
+    GpuStream stream = units_.step.Embed(half.rows);
+    LaunchParts(std::span(parts_).first(last_attention_), half, stream);
+    units_.step.Project(stream, last, last.matrix(Attention::kQ));
+    units_.attention.LaunchHeads(half.rows, shape, last);
+    return;
+  }
+  units_.attention.LaunchResult(half.which, half.rows, half.has_many_rows, shape, last);
+  GpuStream stream = units_.step.Narrow(half.rows, units_.head.sources(), last);
+  LaunchParts(std::span(parts_).subspan(last_attention_ + 1), half, stream);
+  units_.head.Launch(stream);
+}
+
+void GpuModelRunner::LaunchParts(std::span<const BoundPart> parts, Half half,
+                                 GpuStream& stream) const {
+  for (const BoundPart& part : parts) {
+    if (const auto* const shape = std::get_if<Attention>(&part.part.operation)) {
+      units_.step.Project(stream, part, part.matrix(Attention::kQ));
+      units_.attention.LaunchHeads(half.rows, *shape, part);
+      units_.attention.LaunchResult(half.which, half.rows, half.has_many_rows, *shape, part);
     } else {  // Create has refused all other kinds.
-      feed_forward_.Launch(rows, std::get<FeedForward>(operation), part);
+      units_.feed_forward.Launch(stream, std::get<FeedForward>(part.part.operation), part);
     }
-    before = &part;
   }
 }
 
@@ -195,114 +148,9 @@ void GpuModelRunner::LaunchLayers(uint32_t rows) {
 void GpuModelRunner::CountStep(const Batch& batch) {
   totals_.steps += 1;
   totals_.rows += batch.row_count();
-  totals_.launches = device_.launch_count();
-  const PackedMatrix& head = weights_.head();
-  const size_t head_bytes = head.panel_count() * PackedPanelBytes(head.format, head.cols);
-  totals_.weight_bytes += weights_.step_bytes() - (head_.projected_rows() > 0 ? 0 : head_bytes);
-  attention_.Count(batch, totals_);
-}
-
-void GpuModelRunner::SendStep(const Batch& batch) {
-  uint32_t* const tables = step_.HostNumbers<uint32_t>(step_.input().tables);
-  passed_units_ = 0;
-  uint32_t used = 0;  // Entries of the tables.
-  uint32_t row = 0;
-  for (const BatchSequence& sequence : batch.sequences) {
-    gpu::StepRow place = {};
-    const uint32_t end = sequence.start + static_cast<uint32_t>(sequence.tokens.size());
-    for (uint32_t g = 0; g < layout_.group_count(); ++g) {
-      const uint32_t first = layout_.FirstNeeded(g, sequence.start);
-      const uint32_t last = layout_.BlocksFor(end);
-      place.table[g] = used - first;  // Kernels add a block's index, which is at least `first`.
-      for (uint32_t i = first; i < last; ++i) {
-        const uint32_t block = Index(sequence.kv.blocks[g][i]);
-        needs_copies_ |= copying_[g][block];
-        tables[used++] = block;
-      }
-    }
-    uint32_t passed = layout_.staged() ? StageKeys(sequence) : 0;
-    for (uint32_t i = 0; i < sequence.tokens.size(); ++i, ++row) {
-      place.position = sequence.start + i;
-      const bool in_last_unit = place.position / kUnitTokens == (end - 1) / kUnitTokens;
-      place.staged = in_last_unit ? Index(sequence.kv.sequence) : passed;
-      if (place.position % kUnitTokens == kUnitTokens - 1) ++passed;
-      step_.SetRow(row, place, sequence.tokens[i]);
-    }
-  }
-  *step_.HostNumbers<uint32_t>(step_.input().unit_count) = passed_units_;
-  step_.Send(row, used);
-}
-
-// Keys of 16 tokens are quantized together, when a step goes beyond them. Until then they stay with the
-// sequence. Returns where the keys of the step's first unit go, if it is passed; the next one follows it.
-uint32_t GpuModelRunner::StageKeys(const BatchSequence& sequence) {
-  const auto pass = [&](uint32_t unit, bool has_tokens) {
-    const uint32_t staged = max_sequences_ + passed_units_;
-    gpu::CompleteUnit& complete =
-        step_.HostNumbers<gpu::CompleteUnit>(step_.input().units)[passed_units_++];
-    KV_CHECK_LE(passed_units_, step_.input().max_passed_units);
-    const uint32_t position = unit * kUnitTokens;
-    complete.staged = staged;
-    complete.unit = position % layout_.block_tokens / kUnitTokens;
-    for (uint32_t g = 0; g < layout_.group_count(); ++g) {
-      complete.block[g] = Index(sequence.kv.blocks[g][position / layout_.block_tokens]);
-      if (!has_tokens) continue;
-      const GpuKvGroup& memory = kv_[g];
-      std::byte* const base = memory.staged;
-      device_.Copy(base + staged * memory.staged_bytes,
-                   base + Index(sequence.kv.sequence) * memory.staged_bytes, memory.staged_bytes);
-    }
-  };
-  const uint32_t first = sequence.start / kUnitTokens;
-  const uint32_t end = sequence.start + static_cast<uint32_t>(sequence.tokens.size());
-  if (sequence.kv.newest_keys_complete) pass(first - 1, /*has_tokens=*/true);
-  const uint32_t passed = max_sequences_ + passed_units_;
-  for (uint32_t unit = first; unit < (end - 1) / kUnitTokens; ++unit) {
-    pass(unit, unit == first && sequence.start % kUnitTokens != 0);
-  }
-  return passed;
-}
-
-void GpuModelRunner::CopyKv(std::span<const KvCopy> copies) {
-  for (const KvCopy& copy : copies) {
-    if (copy.what == KvCopy::What::kNewestKeys) {
-      // The next step copies these again in the main stream, before it waits for the second one.
-      for (const GpuKvGroup& memory : kv_) {
-        device_.Copy(memory.staged + copy.to * memory.staged_bytes,
-                     memory.staged + copy.from * memory.staged_bytes, memory.staged_bytes);
-      }
-      continue;
-    }
-    const GpuKvGroup& memory = kv_[copy.group];
-    needs_copies_ = true;
-    device_.CopyAside(memory.blocks + copy.to * memory.block_bytes,
-                      memory.blocks + copy.from * memory.block_bytes, memory.block_bytes);
-  }
-}
-
-void GpuModelRunner::ReadKv(uint32_t group, BlockId block, std::span<std::byte> to) {
-  const GpuKvGroup& memory = kv_[group];
-  KV_CHECK_EQ(to.size(), memory.block_bytes);
-  copying_[group][Index(block)] = true;
-  device_.CopyAside(to.data(), memory.blocks + Index(block) * memory.block_bytes, to.size());
-}
-
-void GpuModelRunner::WriteKv(uint32_t group, BlockId block, std::span<const std::byte> from) {
-  const GpuKvGroup& memory = kv_[group];
-  KV_CHECK_EQ(from.size(), memory.block_bytes);
-  copying_[group][Index(block)] = true;
-  device_.CopyAside(memory.blocks + Index(block) * memory.block_bytes, from.data(), from.size());
-}
-
-size_t GpuModelRunner::UnfinishedKvCopies() {
-  if (!device_.copies_aside_ended()) return SIZE_MAX;
-  ForgetCopies();
-  return 0;
-}
-
-void GpuModelRunner::ForgetCopies() {
-  needs_copies_ = false;
-  for (std::vector<bool>& blocks : copying_) std::fill(blocks.begin(), blocks.end(), false);
+  const size_t unread = batch.logits_row_count() > 0 ? 0 : PackedBytes(weights_.head());
+  totals_.weight_bytes += weights_.step_bytes() - unread;
+  units_.attention.Count(batch, totals_);
 }
 
 }  // namespace kvasir

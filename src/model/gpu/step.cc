@@ -1,135 +1,109 @@
 #include "model/gpu/step.h"
 
 #include <algorithm>
-#include <cstring>
 
-#include "gpu/products.h"
-#include "kernels/rows/row_ops.h"
+#include "gpu/matrices.h"
 
 namespace kvasir {
 
-GpuStepInput::GpuStepInput(const ModelConfig& config, const KvLayout& layout,
-                           const StepLimits& limits, const PositionTable& table) {
-  // Each sequence may end one unit that was full before, and another that it fills.
-  max_passed_units = layout.staged() ? limits.max_rows / kUnitTokens + 2 * limits.max_sequences : 0;
-  positions = sizeof(gpu::StepRow);
-  stream = positions + table.record_floats() * sizeof(float);
-  row_bytes = (stream + config.d_model * sizeof(float) + 63) / 64 * 64;
-  wanted = limits.max_logits_rows * sizeof(uint32_t);
-  unit_count = 2 * wanted;
-  units = (unit_count + sizeof(uint32_t) + 15) / 16 * 16;
-  tables = units + max_passed_units * sizeof(gpu::CompleteUnit);
-  number_bytes = tables + size_t{limits.max_sequences} * layout.group_count() *
-                              layout.BlocksFor(config.context_length) * sizeof(uint32_t);
-}
-
-GpuStep::GpuStep(const ModelConfig& config, const Weights& weights,
-                 const gpu::Device::Memory& device_weights, const KvLayout& layout,
+GpuStep::GpuStep(const ModelConfig& config, const Weights& weights, const GpuWeights& sent,
                  const StepLimits& limits, gpu::Device& device)
     : config_(config),
       weights_(weights),
-      device_weights_(device_weights),
+      sent_(sent),
+      limits_(limits),
       device_(device),
-      max_rows_(limits.max_rows),
-      keeps_branches_(!AllPartsAddPlainly(config)),
-      positions_(config),
-      input_(config, layout, limits, positions_) {}
+      input_(device),
+      embed_(
+          device.Require<gpu::EmbedParams>(gpu::EmbedKernelName(weights.token_embedding().format))),
+      normalize_(device.Require<gpu::NormalizeParams>("normalize")) {
+  for (const PackedMatrix& matrix : FirstOfEachFormat(config, weights)) {
+    products_.try_emplace(matrix.format, device, matrix.format, limits.max_rows);
+  }
+  input_.ReserveForLists<gpu::StepRow>(limits.max_rows);
+}
 
-uint32_t GpuStep::WidestInput(const ModelConfig& config) {
-  uint32_t widest = 0;
-  for (const Layer& layer : config.layers) {
-    for (const Part& part : layer.parts) {
-      for (const TensorUse& use : part.Tensors(0, config.d_model)) {
-        widest = std::max(widest, use.cols);
-      }
+void GpuStep::LayOut(ScratchLayout& layout) {
+  const size_t rows = limits_.max_rows;
+  uint32_t most_inputs = 0, most_outputs = 0;
+  for (const BoundPart& part : weights_.Bind(config_)) {
+    for (const std::vector<PackedMatrix>& stack : StacksOf(part)) {
+      uint32_t outputs = 0;
+      for (const PackedMatrix& matrix : stack) outputs += matrix.rows;
+      most_outputs = std::max(most_outputs, outputs);
+      most_inputs = std::max(most_inputs, stack.front().cols);
     }
   }
-  return widest;
+  x_ = layout.Take<float>(rows * config_.d_model);
+  narrow_x_ = layout.Take<float>(size_t{limits_.max_logits_rows} * config_.d_model);
+  branch_ = layout.Take<float>(rows * config_.d_model);
+  projected_ = layout.Take<float>(rows * most_outputs);
+  std::map<InputForm, WeightFormat> forms;
+  for (const auto& [format, products] : products_) forms[InputFormOf(format)] = format;
+  for (const auto& [form, format] : forms) {
+    // Fewer columns can have one more slab of R8.
+    const gpu::RowTileBytes bytes = gpu::RowTileBytesOf(format, limits_.max_rows, most_inputs + 64);
+    gpu::TilesFor(format, activations_) = {layout.Take<uint8_t>(bytes.codes + gpu::kSlackBytes),
+                                           layout.Take<uint8_t>(bytes.scales + gpu::kSlackBytes)};
+  }
 }
 
-GpuStep::Scratch GpuStep::LayOut(const ModelConfig& config, const StepLimits& limits,
-                                 bool with_floats, ScratchLayout& layout) {
-  const size_t values =
-      size_t{std::max(limits.max_rows, limits.max_logits_rows)} * WidestInput(config);
-  return {.branch = layout.Take<float>(size_t{limits.max_rows} * config.d_model),
-          .floats = layout.Take<float>(with_floats ? values : 0),
-          .records = layout.Take<unsigned char>(values / kActivationBlock * matmul::kRecordBytes)};
+GpuStream GpuStep::Embed(uint32_t rows) const {
+  const gpu::Matrix& table = sent_.stack(weights_.token_embedding()).front();
+  device_.Launch(embed_, {rows, table.slabs, 1, 0},
+                 {table, &input_.device_rows()->token, sizeof(gpu::StepRow) / sizeof(uint32_t),
+                  static_cast<float>(config_.embedding_scale), x_});
+  return {.rows = rows, .x = x_, .sum = x_};
 }
 
-Status GpuStep::AllocateInput() {
-  KV_ASSIGN_OR_RETURN(rows_, device_.Allocate(max_rows_ * input_.row_bytes));
-  KV_ASSIGN_OR_RETURN(host_rows_, device_.AllocateOnHost(max_rows_ * input_.row_bytes));
-  KV_ASSIGN_OR_RETURN(numbers_, device_.Allocate(input_.number_bytes));
-  KV_ASSIGN_OR_RETURN(host_numbers_, device_.AllocateOnHost(input_.number_bytes));
-  return OkStatus();
+GpuStream GpuStep::Narrow(uint32_t rows, const uint32_t* sources, const BoundPart& before) const {
+  return {rows, x_, sources, narrow_x_, &before};
 }
 
-void GpuStep::SetRow(uint32_t row, const gpu::StepRow& place, TokenId token) {
-  std::byte* const record = host_rows_.data() + row * input_.row_bytes;
-  std::memcpy(record, &place, sizeof(place));
-  positions_.Fill(place.position, reinterpret_cast<float*>(record + input_.positions));
-  const std::span<float> x(reinterpret_cast<float*>(record + input_.stream), config_.d_model);
-  UnpackRow(weights_.token_embedding(), static_cast<uint32_t>(Index(token)), x);
-  if (config_.embedding_scale != 1.0) Scale(x, static_cast<float>(config_.embedding_scale));
+gpu::Activations GpuStep::ActivationsFor(const GpuWeights::Stack& stack, uint32_t rows) const {
+  gpu::Activations all = activations_, own = {.rows = rows, .columns = stack.front().columns};
+  for (const gpu::Matrix& matrix : stack)
+    gpu::TilesFor(matrix.format, own) = gpu::TilesFor(matrix.format, all);
+  return own;
 }
 
-void GpuStep::Send(uint32_t rows, uint32_t table_entries) {
-  device_.Copy(rows_.data(), host_rows_.data(), rows * input_.row_bytes);
-  device_.Copy(numbers_.data(), host_numbers_.data(),
-               input_.tables + table_entries * sizeof(uint32_t));
-}
-
-gpu::NormalizeParams GpuStep::Normalizing(const BoundPart* before,
-                                          std::span<const float> norm) const {
+void GpuStep::Normalize(GpuStream& stream, std::span<const float> norm, const gpu::Activations& to,
+                        float scale, float* hidden) const {
   gpu::NormalizeParams params = {};
-  params.rows = rows();
-  params.row_stride = input_.row_bytes;
-  params.x_offset = input_.stream;
-  if (keeps_branches_ && before != nullptr) {
-    params.branch = scratch_.branch;
-    params.branch_norm = OnDevice(before->vector(kPostNormRole));
-    params.branch_scale = static_cast<float>(before->part.scale);
+  params.x = stream.x;
+  params.sources = stream.sources;
+  if (stream.before != nullptr) {
+    params.branch = branch_;
+    params.branch_norm = sent_.vector(stream.before->vector(kPostNormRole));
+    params.branch_scale = static_cast<float>(stream.before->part.scale);
+    params.sum = stream.sum;
+    stream = {.rows = stream.rows, .x = stream.sum, .sum = stream.sum};
   }
-  params.norm = OnDevice(norm);
-  params.scale = 1.0f;
-  params.records = scratch_.records;
-  params.values = scratch_.floats;
-  params.width = config_.d_model;
+  params.norm = sent_.vector(norm);
+  params.hidden = hidden;
+  params.to = to;
   params.epsilon = config_.norm_eps;
-  return params;
+  params.scale = scale;
+  device_.Launch(normalize_, {stream.rows, 1, params.warps(), params.shared_bytes()}, params);
 }
 
-void GpuStep::Multiply(uint32_t rows, bool add, std::span<const Product> products) {
-  // Neighbours of one format in one launch.
-  for (size_t begin = 0; begin < products.size();) {
-    const PackedMatrix& first = *products[begin].matrix;
-    gpu::ProductParams params = {};
-    size_t count = 0;
-    for (; begin < products.size() && products[begin].matrix->format == first.format; ++begin) {
-      const Product& product = products[begin];
-      params.matrix[count++] = {OnDevice(product.matrix->bytes), product.out, product.out_stride,
-                                product.matrix->rows, product.matrix->panel_count()};
-    }
-    params.panel_bytes = PackedPanelBytes(first.format, first.cols);
-    params.records = scratch_.records;
-    params.values = scratch_.floats;
-    params.blocks = first.cols / kActivationBlock;
-    params.rows = rows;
-    params.add = add ? 1 : 0;
-    gpu::LaunchProducts(device_, first.format, params);
+void GpuStep::Multiply(const GpuWeights::Stack& stack, const gpu::Activations& x,
+                       float* out) const {
+  uint32_t stride = 0;
+  for (const gpu::Matrix& matrix : stack) stride += matrix.panels * gpu::kPanelOutputs;
+  for (const gpu::Matrix& matrix : stack) {
+    const gpu::Products& own = products_.at(matrix.format);
+    own.Launch(own.Choose(matrix, x.rows), matrix, x, out, stride);
+    out += size_t{matrix.panels} * gpu::kPanelOutputs;
   }
 }
 
-void GpuStep::AddProduct(uint32_t rows, const PackedMatrix& matrix) {
-  float* const x = reinterpret_cast<float*>(rows_.data() + input_.stream);
-  const Product product = keeps_branches_ ? Product{&matrix, scratch_.branch, config_.d_model}
-                                          : Product{&matrix, x, input_.row_bytes / sizeof(float)};
-  Multiply(rows, /*add=*/!keeps_branches_, {&product, 1});
-}
-
-const unsigned char* GpuStep::OnDevice(const void* in_weights) const {
-  const auto offset = static_cast<const std::byte*>(in_weights) - weights_.bytes().data();
-  return reinterpret_cast<const unsigned char*>(device_weights_.data() + offset);
+void GpuStep::Project(GpuStream& stream, const BoundPart& part, const PackedMatrix& first) const {
+  const GpuWeights::Stack& stack = sent_.stack(first);
+  const gpu::Activations x = ActivationsFor(stack, stream.rows);
+  Normalize(stream, part.vector(kNormRole), x);
+  Multiply(stack, x, projected_);
+  stream.before = &part;
 }
 
 }  // namespace kvasir

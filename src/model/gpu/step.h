@@ -1,47 +1,38 @@
-// GpuStep: what the kernels of a step have in common: its input from the host, the residual stream,
-// and the normalized rows that the products read.
+// GpuStep: what the kernels of a step have in common: its input, the residual stream, and the
+// activations that the products read.
 //
 // The units of the GPU's forward pass (attention.h, feed_forward.h, head.h) launch their kernels
-// through one GpuStep. A part's result joins the stream in the same way as in model/cpu/stream.h.
+// through one GpuStep. Each is set up in three calls: its constructor requires kernels and reserves
+// input, LayOut places its scratch memory, and Allocate takes what else it needs.
 #ifndef KVASIR_MODEL_GPU_STEP_H_
 #define KVASIR_MODEL_GPU_STEP_H_
 
 #include <cstddef>
 #include <cstdint>
+#include <map>
 #include <span>
 #include <string_view>
 
-#include "base/status.h"
 #include "gpu/device.h"
+#include "gpu/products.h"
+#include "gpu/row_params.h"
 #include "model/config/model_config.h"
-#include "model/position_table.h"
+#include "model/gpu/step_input.h"
+#include "model/gpu/weights.h"
 #include "model/runner.h"
 #include "model/scratch_layout.h"
 #include "model/weights.h"
 
 namespace kvasir {
 
-inline constexpr size_t kGpuAlignment = 256;
-
-// Offsets in the two pieces of memory that the host sends for a step.
-struct GpuStepInput {
-  GpuStepInput(const ModelConfig& config, const KvLayout& layout, const StepLimits& limits,
-               const PositionTable& table);
-
-  // Upper limit of the units of 16 staged keys that a step completes.
-  uint32_t max_passed_units;
-  // A record for each row: gpu::StepRow, the record of the PositionTable, then the row's part of the
-  // residual stream.
-  size_t positions;
-  size_t stream;
-  size_t row_bytes;
-  // Numbers: source rows of the logits and how many of the largest are wanted [2][max_logits_rows],
-  // the number of complete units of staged keys, those units, then block numbers.
-  size_t wanted;
-  size_t unit_count;
-  size_t units;
-  size_t tables;
-  size_t number_bytes;
+// The residual stream, while kernels are launched. The result of a part joins it in the next norm,
+// in the same way as in model/cpu/stream.h.
+struct GpuStream {
+  uint32_t rows = 0;
+  const float* x = nullptr;
+  const uint32_t* sources = nullptr;  // The row of x for each row; null: the same.
+  float* sum = nullptr;               // Where the next norm leaves the stream.
+  const BoundPart* before = nullptr;  // The part whose result waits; null: none.
 };
 
 class GpuStep {
@@ -49,75 +40,55 @@ class GpuStep {
   // The settings of all kinds of parts that this class applies.
   static constexpr std::string_view kSettings[] = {"post_norms", "residual_scale"};
 
-  struct Scratch {
-    float* branch = nullptr;  // [rows, d_model] a product that the next norm adds
-    float* floats = nullptr;  // Activations for weights that are floats; null if there are none.
-    unsigned char* records = nullptr;  // Activations for the others.
-  };
-  struct Product {
-    const PackedMatrix* matrix;
-    float* out;
-    size_t out_stride;  // In floats.
-  };
-
-  // All references must outlive the step.
-  GpuStep(const ModelConfig& config, const Weights& weights,
-          const gpu::Device::Memory& device_weights, const KvLayout& layout,
+  // All references must outlive the step. `weights` may be an outline, and `sent` empty, as long as
+  // nothing is launched.
+  GpuStep(const ModelConfig& config, const Weights& weights, const GpuWeights& sent,
           const StepLimits& limits, gpu::Device& device);
+  void LayOut(ScratchLayout& layout);
 
-  // The most inputs that any matrix has.
-  static uint32_t WidestInput(const ModelConfig& config);
-  static Scratch LayOut(const ModelConfig& config, const StepLimits& limits, bool with_floats,
-                        ScratchLayout& layout);
-  void set_scratch(const Scratch& scratch) { scratch_ = scratch; }
-  Status AllocateInput();
-
+  const ModelConfig& config() const { return config_; }
+  const StepLimits& limits() const { return limits_; }
+  const GpuWeights& weights() const { return sent_; }
   gpu::Device& device() const { return device_; }
-  const Scratch& scratch() const { return scratch_; }
-  const PositionTable& positions() const { return positions_; }
-  const GpuStepInput& input() const { return input_; }
+  GpuStepInput& input() { return input_; }
+  // Room for the products of any part's input.
+  float* projected() const { return projected_; }
 
-  // The host writes a step's input with SetRow and through HostNumbers, and then sends it.
-  void SetRow(uint32_t row, const gpu::StepRow& place, TokenId token);
-  template <typename T>
-  T* HostNumbers(size_t offset) const {
-    return reinterpret_cast<T*>(host_numbers_.data() + offset);
-  }
-  void Send(uint32_t rows, uint32_t table_entries);
-  // The input on the device.
-  char* rows() const { return reinterpret_cast<char*>(rows_.data()); }
-  template <typename T>
-  const T* Numbers(size_t offset) const {
-    return reinterpret_cast<const T*>(numbers_.data() + offset);
-  }
+  // The stream of all rows, which begins with their tokens' embeddings.
+  GpuStream Embed(uint32_t rows) const;
+  // The stream of some of these rows, from the result of `before` on.
+  GpuStream Narrow(uint32_t rows, const uint32_t* sources, const BoundPart& before) const;
 
-  // The parameters of the kernel that turns norm(x) into activations. `before` is the part before,
-  // or null.
-  gpu::NormalizeParams Normalizing(const BoundPart* before, std::span<const float> norm) const;
-  // Products with the activations that the kernel before has written.
-  void Multiply(uint32_t rows, bool add, std::span<const Product> products);
-  // The last product of a part, which joins x.
-  void AddProduct(uint32_t rows, const PackedMatrix& matrix);
-
-  // The device's address of a vector of the weights; null for an empty one.
-  const float* OnDevice(std::span<const float> vector) const {
-    return vector.empty() ? nullptr : reinterpret_cast<const float*>(OnDevice(vector.data()));
+  // Where a kernel leaves so many rows for a stack to multiply.
+  gpu::Activations ActivationsFor(const GpuWeights::Stack& stack, uint32_t rows) const;
+  // Fills `to` with scale * norm(stream). `hidden` gets the norm itself, unless it is null.
+  void Normalize(GpuStream& stream, std::span<const float> norm, const gpu::Activations& to,
+                 float scale = 1, float* hidden = nullptr) const;
+  // The rows of `out` are as long as the stack has outputs, in whole panels.
+  void Multiply(const GpuWeights::Stack& stack, const gpu::Activations& x, float* out) const;
+  // Normalizes the stream for a part, and leaves its products with the part's first stack in projected().
+  void Project(GpuStream& stream, const BoundPart& part, const PackedMatrix& first) const;
+  // The last product of a part.
+  void MultiplyResult(const GpuWeights::Stack& stack, const gpu::Activations& x) const {
+    Multiply(stack, x, branch_);
   }
 
  private:
-  const unsigned char* OnDevice(const void* in_weights) const;
-
   const ModelConfig& config_;
   const Weights& weights_;
-  const gpu::Device::Memory& device_weights_;
+  const GpuWeights& sent_;
+  const StepLimits limits_;
   gpu::Device& device_;
-  const uint32_t max_rows_;
-  const bool keeps_branches_;
-  const PositionTable positions_;
-  const GpuStepInput input_;
-  gpu::Device::Memory host_rows_, rows_;
-  gpu::Device::Memory host_numbers_, numbers_;
-  Scratch scratch_;
+  GpuStepInput input_;
+  const gpu::Kernel<gpu::EmbedParams> embed_;
+  const gpu::Kernel<gpu::NormalizeParams> normalize_;
+  std::map<WeightFormat, gpu::Products> products_;
+
+  float* x_ = nullptr;         // [rows, d_model]
+  float* narrow_x_ = nullptr;  // [logits rows, d_model]
+  float* branch_ = nullptr;    // [rows, d_model]
+  float* projected_ = nullptr;
+  gpu::Activations activations_;  // With all forms that any matrix needs.
 };
 
 }  // namespace kvasir

@@ -1,9 +1,8 @@
 #include "model/gpu/support.h"
 
 #include <algorithm>
-#include <type_traits>
 
-#include "gpu/kernel_list.h"
+#include "gpu/attention_params.h"
 #include "kernels/attention/kv_type.h"
 #include "model/gpu/attention.h"
 #include "model/gpu/feed_forward.h"
@@ -40,23 +39,12 @@ Status CheckGpuSupport(std::string_view kind, std::span<const ModelSetting> sett
   return Unimplemented("a GPU cannot compute parts of the kind '{}'; use --device cpu", kind);
 }
 
-Status CheckGpuSupport(const GgufFile& file) {
-  for (const GgufTensor& tensor : file.tensors()) {
-    if (tensor.format != WeightFormat::kR8) continue;
-    return Unimplemented("a GPU cannot compute with R8 weights; use Q8_0, or --device cpu");
-  }
-  return OkStatus();
-}
-
 Status CheckGpuSupport(const ModelConfig& config, const KvLayout& layout) {
   for (uint32_t i = 0; i < config.layer_count(); ++i) {
     for (const Part& part : config.layers[i].parts) {
       const Status status = CheckGpuSupport(part.kind(), part.Settings());
       if (!status.ok()) return WithPrefix(status, fmt::format("layer {}", i));
     }
-  }
-  if (layout.types.k == KvType::kR8) {
-    return Unimplemented("a GPU cannot compute KV of type r8; use --kv-type int8, or --device cpu");
   }
   if (config.embedding_norm) {
     return Unimplemented("a GPU cannot normalize embeddings; use --device cpu");
@@ -66,12 +54,11 @@ Status CheckGpuSupport(const ModelConfig& config, const KvLayout& layout) {
         "a GPU computes heads of at most {} dimensions, not of {}; use --device cpu",
         kMaxGpuHeadDim, dim);
   }
-  constexpr size_t kMaxGroups = std::extent_v<decltype(gpu::StepRow::table)>;
-  if (layout.group_count() > kMaxGroups) {
+  if (layout.group_count() > gpu::kMaxGpuKvGroups) {
     return Unimplemented(
         "the layers of this model keep KV in {} different shapes, and a GPU supports {}; use "
         "--device cpu",
-        layout.group_count(), kMaxGroups);
+        layout.group_count(), gpu::kMaxGpuKvGroups);
   }
   return OkStatus();
 }

@@ -10,7 +10,6 @@
 #include <string_view>
 
 #include "base/status.h"
-#include "gguf/file.h"
 #include "kv/layout.h"
 #include "model/config/model_config.h"
 
@@ -18,9 +17,6 @@ namespace kvasir {
 
 // kUnimplemented, with the first thing that the GPU lacks and its layer.
 Status CheckGpuSupport(const ModelConfig& config, const KvLayout& layout);
-
-// The same for the formats of the weights.
-Status CheckGpuSupport(const GgufFile& file);
 
 // The same for one part.
 Status CheckGpuSupport(std::string_view kind, std::span<const ModelSetting> settings);

@@ -44,10 +44,10 @@ struct ModelSettings {
   uint64_t StatedBytesOr(uint64_t measured) const {
     return ParseByteSize(available_memory).value_or(measured);
   }
-  // A GPU has neither of the types that --fast chooses.
-  bool uses_fast_types() const { return fast && device == "cpu"; }
+  // The most tokens in a step, by default. A GPU reaches its speed only in long steps.
+  uint32_t step_tokens() const { return device == "gpu" ? 2048 : StepLimits().max_rows; }
   StatusOr<KvTypes> kv_types() const {
-    return ParseKvTypes(!kv_type.empty() ? kv_type : uses_fast_types() ? "r8" : "f16");
+    return ParseKvTypes(!kv_type.empty() ? kv_type : fast ? "r8" : "f16");
   }
   KvStrategy strategy() const {
     return KvStrategyFromName(kv_strategy).value_or(KvStrategy::kPaged);

@@ -441,7 +441,7 @@ Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType w
 bool UseLastCopy(ModelFlags& model, bool only_after_nan) {
   if (!model.lora.empty()) return false;
   std::string name = model.path;
-  if (model.uses_fast_types() && IsFolder(name)) name += ":" + TypeFor(WithoutType::kFast, name);
+  if (model.fast && IsFolder(name)) name += ":" + TypeFor(WithoutType::kFast, name);
   // An existing path goes before the short name of another one.
   if (std::error_code error; PathExists(name.substr(0, name.rfind(':'))))
     name = std::filesystem::absolute(name, error);
@@ -480,7 +480,7 @@ Status FetchModelToLoad(ModelPath* model, const std::string& models_dir, Compani
 }
 
 Status FetchModelToLoad(ModelFlags& model, Companions with) {
-  const WithoutType type = model.uses_fast_types() ? WithoutType::kFast : WithoutType::kQuantized;
+  const WithoutType type = model.fast ? WithoutType::kFast : WithoutType::kQuantized;
   // Unlike a repository, a folder without a type would be loaded as it is.
   if (type == WithoutType::kFast && IsFolder(model.path))
     model.path += ":" + TypeFor(type, model.path);

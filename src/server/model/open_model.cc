@@ -60,7 +60,7 @@ StatusOr<LoadedModelOptions> LoadOptions(const ModelFlags& flags, const OpenNeed
   options.max_sequences = needs.max_sequences;
   options.held_prefixes = needs.held_prefixes;
   options.limits.max_sequences = needs.max_sequences;
-  options.limits.max_rows = needs.max_rows;
+  options.limits.max_rows = needs.max_rows.value_or(flags.step_tokens());
   options.limits.max_logits_rows = std::max(needs.max_logits_rows, needs.max_sequences);
   KV_ASSIGN_OR_RETURN(options.kv_types, flags.kv_types());
   if (!flags.kv_memory.empty()) {
@@ -96,7 +96,7 @@ void WarnOfLargeBiases(const ModelFlags& flags, KvType keys) {
         fmt::format("warning: {} KV may spoil this model, because its key and query biases are "
                     "large; compare it with f16 by `kvasir perplexity`",
                     KvTypeName(keys)));
-  } else if (flags.uses_fast_types() && flags.kv_type.empty()) {
+  } else if (flags.fast && flags.kv_type.empty()) {
     LogLine(
         "--fast keeps f16 KV, because this model's key and query biases are too large for 8 bits");
   }
@@ -105,18 +105,16 @@ void WarnOfLargeBiases(const ModelFlags& flags, KvType keys) {
 void WarnOfUnusedFastTypes(const ModelFlags& flags, const Weights& weights) {
   if (!flags.fast || weights.LayersMultiply(InputForm::kRotated)) return;
   LogLine(
-      flags.uses_fast_types()
-          ? fmt::format("--fast: the weights of {} are not R8, so it affects only KV. Write :R8 "
-                        "after a model in safetensors, Q8_0, F16 or BF16 to convert it; its "
-                        "widths must be multiples of 64, and its KV cache starts empty",
-                        flags.shown())
-          : "--fast has no effect, because a GPU computes neither r8 nor R8");
+      fmt::format("--fast: the weights of {} are not R8, so it affects only KV. Write :R8 "
+                  "after a model in safetensors, Q8_0, F16 or BF16 to convert it; its "
+                  "widths must be multiples of 64, and its KV cache starts empty",
+                  flags.shown()));
 }
 
 void SuggestR8(const ModelFlags& flags, const ModelSource& source, const LoadedModel& model) {
   constexpr uint64_t kMinBytes = uint64_t{16} << 20;  // A smaller model is fast in any type.
   const bool has_r8_widths = model.config().d_model % TraitsOf(WeightFormat::kR8).block_values == 0;
-  if (flags.fast || source.is_folder() || model.gpu() != nullptr || !has_r8_widths) return;
+  if (flags.fast || source.is_folder() || !has_r8_widths) return;
   uint64_t half_bytes = 0;
   for (const GgufTensor& tensor : source.gguf().tensors()) {
     if (!tensor.name.starts_with("blk.")) continue;
@@ -137,7 +135,6 @@ void SuggestR8(const ModelFlags& flags, const ModelSource& source, const LoadedM
 void SuggestFasterTypes(const ModelFlags& flags, KvTypes kv_types, const OpenedModel& opened,
                         bool has_encoder_layers) {
   const LoadedModel& model = *opened.model;
-  if (model.gpu() != nullptr) return;
   if ((kv_types.k == KvType::kInt8 || kv_types.v == KvType::kInt8) && !opened.has_large_biases &&
       UncoveredAttention(model.config(), KvType::kR8).empty()) {
     LogLine(

@@ -51,11 +51,11 @@ struct OpenNeeds {
   uint32_t max_sequences = 1;
   uint32_t held_prefixes = 0;  // As in LoadedModelOptions.
   uint32_t max_logits_rows = 1;
-  uint32_t max_rows = StepLimits().max_rows;  // The most tokens in one step.
-  bool scores_prompts = false;                // The plan may add rows of logits.
-  bool takes_long_steps = false;              // The plan may allow a model with many experts more.
-  uint32_t context_tokens = 0;                // Minimum context; 0: the flags and the model decide.
-  std::string context_advice;                 // Advice for the user if context_tokens do not fit.
+  std::optional<uint32_t> max_rows;  // The most tokens in one step, if not the device's default.
+  bool scores_prompts = false;       // The plan may add rows of logits.
+  bool takes_long_steps = false;     // The plan may allow a model with many experts more.
+  uint32_t context_tokens = 0;       // Minimum context; 0: the flags and the model decide.
+  std::string context_advice;        // Advice for the user if context_tokens do not fit.
   bool lowers_context = false;       // A --ctx above the model's own is lowered, and not refused.
   uint64_t request_bytes = 0;        // What the requests of clients may take beside the model.
   uint64_t image_request_bytes = 0;  // In addition, if the model gets its encoder.

@@ -122,7 +122,7 @@ bool IsReadyToReplace(const LocalModel& model, const InputState& state,
 // Equal for the names that give the same answers.
 std::string IdentityOf(const LocalModel& model, ServerConfig config) {
   const bool follows_fast = model.kind == LocalModel::Kind::kOriginal && !model.conversion.empty();
-  const std::string type = follows_fast && config.model.uses_fast_types() ? "R8" : model.conversion;
+  const std::string type = follows_fast && config.model.fast ? "R8" : model.conversion;
   std::error_code error;
   config.model.path = std::filesystem::weakly_canonical(model.input, error);
   // A link in another folder may have other companions than its target.

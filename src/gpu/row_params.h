@@ -1,0 +1,85 @@
+// The parameters of the kernels that work row by row. Plain data, for the host and for kernels.
+// Pointers are addresses of the device.
+#ifndef KVASIR_GPU_ROW_PARAMS_H_
+#define KVASIR_GPU_ROW_PARAMS_H_
+
+#include <cstdint>
+
+#include "gpu/product_params.h"
+#include "kernels/rows/logits_row.h"
+#include "kernels/rows/row_ops.h"
+
+namespace kvasir::gpu {
+
+// The shared memory in which a warp rearranges 256 floats, with gaps against bank conflicts.
+inline constexpr uint32_t kRoomFloats = 288;
+inline constexpr uint32_t kRowWarps = 8;  // In a block, unless its parameters say otherwise.
+inline constexpr uint32_t kRoomsBytes = kRowWarps * kRoomFloats * sizeof(float);
+
+// sum = x + branch_scale * [norm](branch), and `to` = scale * norm(sum). A block for each row.
+struct NormalizeParams {
+  const float* x;            // [rows][columns], as are the other rows here.
+  const uint32_t* sources;   // The row of x for each row; null: the same.
+  const float* branch;       // Null: the sum is x, and is not written.
+  const float* branch_norm;  // Null: none.
+  const float* norm;
+  float* sum;     // May be x, if there are no sources.
+  float* hidden;  // Gets norm(sum), unless it is null.
+  Activations to;
+  float epsilon;
+  float branch_scale;
+  float scale;
+
+  static constexpr uint32_t kMaxWarps = 16;
+  constexpr uint32_t warps() const {
+    const uint32_t spans = DivideUp(to.columns, kSpanColumns);
+    return DivideUp(spans, DivideUp(spans, kMaxWarps));
+  }
+  constexpr uint32_t shared_bytes() const {
+    return (to.columns + warps() * kRoomFloats + 1) * sizeof(float);
+  }
+};
+
+// `to` = the gated activation. A warp for each 256 columns of each row.
+struct ActivateParams {
+  const float* gate_up;  // [rows][gate, up][columns]
+  Activations to;
+  Activation activation;
+};
+
+// Caps the logits, and finds the largest of each block. A warp for each row (x) and block (y).
+struct LogitsParams {
+  float* logits;  // [rows][stride]
+  float* maxima;  // [rows][blocks]
+  uint32_t vocab;
+  uint32_t stride;
+  float cap;  // 0: none.
+};
+
+// At least the wanted number of a row's largest logits, in any order.
+struct LargestLogits {
+  static constexpr uint32_t kCapacity = 255;
+
+  uint32_t count;  // If it exceeds the capacity, the host has got the whole row instead.
+  struct {
+    uint32_t token;
+    float logit;
+  } entries[kCapacity];
+};
+
+// A block for each row. The last three pointers lead to page-locked memory of the host.
+struct LargestParams {
+  LogitsParams from;
+  const uint32_t* wanted;  // [rows]; 0: nothing of this row.
+  LargestLogits* largest;  // [rows]
+  float* host_logits;      // [rows][vocab]
+  float* host_maxima;
+
+  constexpr uint32_t shared_bytes() const {
+    return (DivideUp(from.vocab, kLogitsBlock) + 2) * sizeof(int32_t);
+  }
+};
+
+}  // namespace kvasir::gpu
+
+#endif  // KVASIR_GPU_ROW_PARAMS_H_

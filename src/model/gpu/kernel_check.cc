@@ -1,0 +1,161 @@
+#include "model/gpu/kernel_check.h"
+
+#include <algorithm>
+#include <memory>
+#include <thread>
+#include <vector>
+
+#include "base/rng.h"
+#include "gpu/product_check.h"
+#include "model/cpu/runner.h"
+#include "model/gpu/runner.h"
+
+namespace kvasir {
+namespace {
+
+PackedMatrix FirstRows(const PackedMatrix& matrix, uint32_t rows) {
+  return MatrixRows(matrix, 0, std::min(rows, matrix.rows));
+}
+
+Status CheckMatrices(const CheckedModel& model, gpu::KernelTrial& trial) {
+  constexpr uint32_t kOutputs = 272, kRows = 136;  // A little more than the largest tile.
+  Rng rng(1);
+  for (const PackedMatrix& matrix : FirstOfEachFormat(model.config, model.weights)) {
+    std::vector<float> x(size_t{kRows} * matrix.cols);
+    for (float& value : x) value = rng.Normal();
+    const gpu::Products products(trial.device(), matrix.format, model.max_rows);
+    KV_RETURN_IF_ERROR(gpu::CheckProducts(trial, products, FirstRows(matrix, kOutputs), x));
+  }
+  return gpu::CheckEmbeddings(trial, FirstRows(model.weights.token_embedding(), kPanelRows));
+}
+
+// Some of the model's parts as a model of one layer, on the CPU and on the device.
+class Excerpt {
+ public:
+  Excerpt(const CheckedModel& model, std::span<const BoundPart> parts, gpu::KernelTrial& trial)
+      : model_(model),
+        trial_(trial),
+        config_(model.config),
+        weights_(model.weights.Excerpt(parts)) {
+    config_.context_length = kFar + kFirstRows;
+    config_.layers.assign(1, {});
+    for (const BoundPart& part : parts) config_.layers[0].parts.push_back(part.part);
+    layout_ = KvLayoutFor(config_, kUnitTokens, model.kv_types);
+  }
+
+  Status Start(WorkerTeam& team) {
+    const StepLimits limits = {kFirstRows, 1, kManyRows};
+    const uint32_t blocks = 4;
+    KV_ASSIGN_OR_RETURN(KvMemory memory, KvMemory::Allocate(layout_, {&blocks, 1}, 1, 0));
+    KV_ASSIGN_OR_RETURN(cpu_,
+                        CpuModelRunner::Create(config_, weights_, std::move(memory), limits, team));
+    // The device has angles for as many positions as its blocks hold.
+    const uint32_t gpu_blocks = layout_.BlocksFor(config_.context_length);
+    KV_ASSIGN_OR_RETURN(gpu_, GpuModelRunner::Create(config_, weights_, model_.sent, layout_,
+                                                     {&gpu_blocks, 1}, 1, limits, trial_.device()));
+    return OkStatus();
+  }
+
+  // Fills two blocks. A step without logits ends with its last KV, so nothing attends yet.
+  Status CheckStoring() {
+    const BlockId blocks[] = {BlockId{0}, BlockId{1}, BlockId{2}};
+    Run(0, kFirstRows, blocks, [](BatchSequence& sequence) { sequence.logits_begin = kFirstRows; });
+    std::vector<std::byte> expected(layout_.block_bytes(0)), found(expected.size());
+    bool is_right = true;
+    for (const BlockId block : std::span(blocks).first(2)) {
+      cpu_->ReadKv(0, block, expected);
+      gpu_->ReadKv(0, block, found);
+      while (gpu_->UnfinishedKvCopies() > 0) std::this_thread::yield();
+      is_right = is_right && found == expected;
+    }
+    return trial_.Judge(is_right);
+  }
+
+  // Each of the following steps attends to repetitions of those two blocks.
+  Status CheckLogits() {
+    Run(kFar, 1, FarBlocks(), [](BatchSequence& sequence) { sequence.largest_only = 1; });
+    const auto [values, maxima, sums] = cpu_->AllLogits(0);
+    const auto best = static_cast<size_t>(std::ranges::max_element(values) - values.begin());
+    const bool has_best = gpu::AreSame(gpu_->logits(0).subspan(best, 1), values.subspan(best, 1));
+    const auto [found_values, found_maxima, found_sums] = gpu_->AllLogits(0);
+    return trial_.Judge(has_best && gpu::AreSame(found_values, values) &&
+                        gpu::AreSame(found_maxima, maxima));
+  }
+
+  Status CheckRows(uint32_t rows) {
+    Run(kFar, rows, FarBlocks(), [](BatchSequence& sequence) { sequence.hidden_only = true; });
+    bool is_right = true;
+    for (uint32_t row = 0; row < rows; ++row) {
+      is_right = is_right && gpu::AreSame(gpu_->hidden(row), cpu_->hidden(row));
+    }
+    return trial_.Judge(is_right);
+  }
+
+  static constexpr uint32_t kManyRows = 18;  // Enough for the large tiles of any shape.
+
+ private:
+  static constexpr uint32_t kFirstRows = 2 * kUnitTokens + 1;
+  static constexpr uint32_t kFar = 2 * kChunkTokens + kUnitTokens;
+
+  static std::vector<BlockId> FarBlocks() {
+    std::vector<BlockId> blocks(kFar / kUnitTokens);
+    for (size_t i = 0; i < blocks.size(); i += 3) blocks[i] = BlockId{1};
+    blocks.insert(blocks.end(), {BlockId{2}, BlockId{3}});
+    return blocks;
+  }
+
+  template <typename Ask>
+  void Run(uint32_t start, uint32_t rows, std::span<const BlockId> blocks, Ask ask) {
+    std::vector<TokenId> tokens(rows);
+    for (TokenId& token : tokens)
+      token = TokenId{static_cast<int32_t>(rng_.Below(config_.vocab_size))};
+    Batch batch;
+    BatchSequence& sequence = batch.sequences.emplace_back();
+    sequence.tokens = tokens;
+    sequence.start = start;
+    sequence.kv.blocks[0] = blocks;
+    ask(sequence);
+    cpu_->Run(batch);
+    gpu_->Run(batch);
+  }
+
+  const CheckedModel& model_;
+  gpu::KernelTrial& trial_;
+  ModelConfig config_;
+  const Weights weights_;
+  KvLayout layout_;
+  Rng rng_{2};
+  std::unique_ptr<ModelRunner> cpu_, gpu_;
+};
+
+// Whether two parts launch the same kernels in the same way, apart from the products.
+bool AreAlike(const BoundPart& a, const BoundPart& b) {
+  const auto form = [](const PackedMatrix& matrix) { return InputFormOf(matrix.format); };
+  return a.part.kind() == b.part.kind() && a.part.Settings() == b.part.Settings() &&
+         std::ranges::equal(a.weights.matrices, b.weights.matrices, {}, form, form);
+}
+
+}  // namespace
+
+Status CheckGpuKernels(const CheckedModel& model, WorkerTeam& team, gpu::KernelTrial& trial) {
+  KV_RETURN_IF_ERROR(CheckMatrices(model, trial));
+  const std::vector<BoundPart> parts = model.weights.Bind(model.config);
+  // Every excerpt needs KV, so other parts follow the last one that has some.
+  const BoundPart& keeping = *std::ranges::find(parts, true, &BoundPart::keeps_last);
+  std::vector<const BoundPart*> distinct = {&keeping};
+  for (const BoundPart& part : parts) {
+    const auto is_alike = [&](const BoundPart* other) { return AreAlike(part, *other); };
+    if (std::ranges::none_of(distinct, is_alike)) distinct.push_back(&part);
+  }
+  for (const BoundPart* const part : distinct) {
+    const bool has_kv = part->part.keeps_something();
+    Excerpt excerpt(model, has_kv ? std::vector{*part} : std::vector{keeping, *part}, trial);
+    KV_RETURN_IF_ERROR(excerpt.Start(team));
+    KV_RETURN_IF_ERROR(excerpt.CheckStoring());
+    KV_RETURN_IF_ERROR(part == &keeping ? excerpt.CheckLogits() : excerpt.CheckRows(1));
+    if (has_kv) KV_RETURN_IF_ERROR(excerpt.CheckRows(Excerpt::kManyRows));
+  }
+  return OkStatus();
+}
+
+}  // namespace kvasir
