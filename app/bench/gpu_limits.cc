@@ -76,8 +76,8 @@ StatusOr<GpuProduct> GpuProduct::Create(gpu::Device& device, WeightFormat format
     for (gpu::Matrix& copy : product.copies_)
       copy = gpu::StackOf({&shape, 1}, layout.Take<std::byte>(bytes));
     const gpu::RowTileBytes tiles = gpu::RowTileBytesOf(format, rows, cols);
-    gpu::TilesFor(format, product.x_) = {layout.Take<uint8_t>(tiles.codes),
-                                         layout.Take<uint8_t>(tiles.scales)};
+    gpu::TilesFor(InputFormOf(format), product.x_) = {layout.Take<uint8_t>(tiles.codes),
+                                                      layout.Take<uint8_t>(tiles.scales)};
     product.out_ = layout.Take<float>(size_t{rows} * shape.panel_count() * kPanelRows);
     return layout.used() + gpu::kSlackBytes;
   };

@@ -94,8 +94,8 @@ Status StrategyRun::Create(const StrategyRunOptions& options) {
   const uint64_t block_bytes = options.budget_bytes - StateBytes(cache.layout, cache.states);
   cache.block_counts.assign(cache.layout.group_count(),
                             static_cast<uint32_t>(cache.layout.BlocksIn(block_bytes, clients)));
-  KV_ASSIGN_OR_RETURN(runner_, model_.MakeRunner(cache.layout, cache.block_counts, clients, limits,
-                                                 cache.states.slots));
+  KV_ASSIGN_OR_RETURN(
+      runner_, model_.MakeRunner(cache.layout, cache.block_counts, clients, limits, cache.states));
   KV_ASSIGN_OR_RETURN(kv_, KvCache::Create(cache));
   // The cache would reserve less than the context, and the comparison would flatter static.
   if (options.strategy == KvStrategy::kStatic && kv_->max_tokens_alone() < options.context_tokens) {

@@ -13,7 +13,6 @@
 
 namespace kvasir::gpu {
 
-inline constexpr uint32_t kMaxGpuKvGroups = 2;
 inline constexpr uint32_t kNoPosition = UINT32_MAX;  // For the rows that fill up a graph.
 
 // An array in the input.
@@ -25,15 +24,17 @@ struct InputList {
 struct StepRow {
   uint32_t token;
   uint32_t position;
-  uint32_t tables[kMaxGpuKvGroups];  // By KV group: the sequence's block numbers.
-  uint32_t staged;                   // With staged keys: those of the row's own unit.
+  uint32_t table;   // The sequence's block numbers, by position.
+  uint32_t staged;  // With staged keys: those of the row's own unit.
+  // The positions in the table of angles: that for the growth of queries, and those of M-RoPE.
+  uint32_t growth, time, line, column;
 };
 
 // A unit of 16 staged keys that is complete, and where its quantized form goes.
 struct CompleteUnit {
   uint32_t staged;
-  uint32_t blocks[kMaxGpuKvGroups];
-  uint32_t unit;  // In the block.
+  uint32_t table;
+  uint32_t position;
 };
 
 // Each chunk gives each head of a row a state, which is a softmax that is not divided yet. States
@@ -49,6 +50,7 @@ struct AttendPiece {
 struct TileMember {
   uint32_t row;
   uint32_t position;
+  uint32_t end;  // Of the positions that it sees. In an image, that may be the image's end.
   uint32_t first_state;
 };
 
@@ -63,8 +65,8 @@ struct LayerKv {
   // Staged keys (int4): units of f16 keys, which belong to a sequence or to a part of the step.
   uint8_t* staged;
   size_t staged_bytes;
-  uint32_t group;
-  uint32_t block_shift;  // A block has 2^block_shift tokens.
+  uint32_t table_offset;  // From a sequence's first block table to that of the layer's group.
+  uint32_t block_shift;   // A block has 2^block_shift tokens.
   KvType k_type;
   KvType v_type;
 };
@@ -90,10 +92,21 @@ struct RoundedQuery {
   int32_t start;  // Sums begin with this, which cancels the 128 that stored keys have.
 };
 
+// The shared memory in which a warp rearranges a head.
+constexpr uint32_t HeadRoomFloats(uint32_t head_dim) {
+  return DivideUp(head_dim, 256) * kRoomFloats;
+}
+
 // Bias, norm and RoPE of each head; K and V go to their blocks. A warp for each row (x) and head (y).
 struct PrepareHeadsParams {
   AttentionSite site;
-  const float* qkv;        // [rows][q, k and v heads][head_dim]
+  const uint32_t* sources;  // The step's row for each row; null: the same.
+  const float* products;    // [rows][stride], which begin with the queries.
+  uint32_t stride;
+  uint32_t query_stride;  // From one head to the next.
+  uint32_t k_column, v_column;
+  uint32_t kept_heads;  // The KV heads, or 0 if the layer reads those of another.
+  bool normalizes_values;
   const float* biases[3];  // For q, k and v; null: none.
   const float* norms[2];   // For q and k; null: none.
   const float* angles;     // [positions][position_floats]: cosines, then sines.
@@ -101,6 +114,7 @@ struct PrepareHeadsParams {
   uint32_t position_floats;
   uint32_t rope_dim;
   RopePairing pairing;
+  uint32_t line_pairs, column_pairs;  // As in ImageInput.
   float epsilon;
 };
 
@@ -170,6 +184,13 @@ struct CollectParams {
   uint32_t head_dim;
   uint32_t block_heads;  // A multiple of 256 columns, or all heads.
   KvType v_type;
+  const float* sinks;  // Null: none.
+  struct Gates {
+    const float* first;       // Null: none.
+    const uint32_t* sources;  // The row of the gates for each row; null: the same.
+    uint32_t row_stride, head_stride;
+    bool is_one_for_head;
+  } gates;
 
   constexpr uint32_t warps() const { return block_heads < kRowWarps ? block_heads : kRowWarps; }
   constexpr uint32_t shared_bytes() const {

@@ -16,9 +16,7 @@ namespace {
 
 Status Unavailable(std::string text) { return MakeStatus(StatusCode::kUnavailable, text); }
 
-constexpr const char* kChooseAnother =
-    "choose another GPU with CUDA_VISIBLE_DEVICES, or use --device cpu";
-constexpr int kOverlappingDriver = 12030;
+constexpr unsigned kWithoutTiming = 2;  // A flag of events.
 
 const char* AdviceForCompiler(int error) {
   if (error == kOutOfMemory) return "stop the programs that fill its memory";
@@ -33,20 +31,8 @@ uint64_t AddressOf(const void* pointer) { return reinterpret_cast<uint64_t>(poin
 }  // namespace
 
 StatusOr<std::unique_ptr<Device>> Device::Open(DeviceKind kind) {
-#ifdef KVASIR_WITHOUT_GPU
-  return Unavailable(
-      "this kvasir was built without the GPU's code; run `./dev build release kvasir`, or use "
-      "--device cpu");
-#else
-  if (kind == DeviceKind::kSimulated) return Open(SimulatedDriver());
-  if (!HasPtx()) {
-    return Unavailable(
-        "this kvasir was built without GPU kernels, because clang was missing; "
-        "install clang and build again, or use --device cpu");
-  }
-  KV_ASSIGN_OR_RETURN(const Driver* const driver, LoadDriver());
+  KV_ASSIGN_OR_RETURN(const Driver* const driver, DriverOf(kind));
   return Open(*driver);
-#endif
 }
 
 StatusOr<std::unique_ptr<Device>> Device::Open(const Driver& driver) {
@@ -57,54 +43,19 @@ StatusOr<std::unique_ptr<Device>> Device::Open(const Driver& driver) {
 }
 
 Status Device::Start() {
-  int count = 0;
-  int error = driver_->cuInit(0);
-  if (error == 0) error = driver_->cuDeviceGetCount(&count);
-  if (error != 0 || count == 0) {
-    return Unavailable(
-        fmt::format("the NVIDIA driver finds no GPU ({}); check `nvidia-smi` and "
-                    "CUDA_VISIBLE_DEVICES, or use --device cpu",
-                    error == 0 ? "there is none" : ErrorText(error)));
-  }
-  // After the first error, no further call is made.
-  const auto call = [&](auto function, auto... arguments) {
-    if (error == 0) error = function(arguments...);
-  };
-  int device = 0, version = 0;
-  char name[256] = "the first GPU";
-  call(driver_->cuDriverGetVersion, &version);
-  call(driver_->cuDeviceGet, &device, 0);
-  call(driver_->cuDeviceGetName, name, int{sizeof(name)}, device);
-  const auto attribute = [&](int which) {
-    int value = 0;
-    call(driver_->cuDeviceGetAttribute, &value, which, device);
-    return static_cast<uint32_t>(value);
-  };
-  const uint32_t major = attribute(kMajorCapability), minor = attribute(kMinorCapability);
-  multiprocessor_count_ = attribute(kMultiprocessorCount);
-  max_shared_bytes_ = attribute(kMaxSharedBytes);
-  is_integrated_ = attribute(kIntegrated) != 0;
-  is_hopper_ = major == 9 && minor == 0 && version >= kOverlappingDriver;
-  name_ = name;
-  if (error == 0 && major < 8) {
-    return Unavailable(
-        fmt::format("{} has compute capability {}.{}, and 8.0 (Ampere) or newer is needed; {}",
-                    name_, major, minor, kChooseAnother));
-  }
-  // It is never released, so that it stays valid for threads that have set it.
-  call(driver_->cuDevicePrimaryCtxRetain, &context_, device);
-  call(driver_->cuCtxSetCurrent, context_);
+  KV_ASSIGN_OR_RETURN(card_, Card::Find(*driver_));
+  int error = driver_->cuDevicePrimaryCtxRetain(&context_, card_.handle);
+  if (error == 0) error = driver_->cuCtxSetCurrent(context_);
   for (void** stream : {&stream_, &copy_stream_}) {
-    call(driver_->cuStreamCreate, stream, /*flags: does not wait for the default stream*/ 1u);
+    if (error == 0)
+      error = driver_->cuStreamCreate(stream, /*flags: does not wait for the default stream*/ 1U);
   }
-  call(driver_->cuEventCreate, &copied_, /*flags: no time is taken*/ 2u);
-  if (error == 0) return OkStatus();
-  return Unavailable(
-      fmt::format("{} cannot be used: {}; {}", name_, ErrorText(error), kChooseAnother));
+  if (error == 0) error = driver_->cuEventCreate(&copied_, kWithoutTiming);
+  return error == 0 ? OkStatus() : Unusable(*driver_, card_, error);
 }
 
 Status Device::Compile(KernelCode& kernel) const {
-  const std::string ptx = PtxOfKernel(kernel.name, is_hopper_);
+  const std::string ptx = PtxOfKernel(kernel.name, card_.is_hopper);
   char log[8192] = {};
   int options[] = {kErrorLog, kErrorLogBytes};
   void* values[] = {log, reinterpret_cast<void*>(sizeof(log) - 1)};
@@ -114,13 +65,14 @@ Status Device::Compile(KernelCode& kernel) const {
     error = driver().cuModuleGetFunction(&function, kernel.module, kernel.name.c_str());
   if (error == 0) {
     error = driver().cuFuncSetAttribute(function, kMaxDynamicSharedBytes,
-                                        static_cast<int>(max_shared_bytes_));
+                                        static_cast<int>(max_shared_bytes()));
   }
   // Kernels can share a multiprocessor only if they divide its memory alike.
   if (error == 0) error = driver().cuFuncSetAttribute(function, kSharedPercent, 100);
   if (error != 0) {
     return Unavailable(fmt::format("{} cannot load the kernel {}: {}; {}, or use --device cpu{}{}",
-                                   name_, kernel.name, ErrorText(error), AdviceForCompiler(error),
+                                   name(), kernel.name, ErrorText(*driver_, error),
+                                   AdviceForCompiler(error),
                                    log[0] == '\0' ? "" : ". The driver's compiler says:\n", log));
   }
   kernel.function = function;
@@ -155,6 +107,8 @@ Device::~Device() {
   for (void* stream : {stream_, copy_stream_}) {
     if (stream != nullptr) driver().cuStreamDestroy_v2(stream);
   }
+  // The last user's release frees the context's memory. Its handle stays valid for threads that have set it.
+  if (context_ != nullptr) driver_->cuDevicePrimaryCtxRelease_v2(card_.handle);
 }
 
 const Driver& Device::driver() const {
@@ -166,15 +120,9 @@ const Driver& Device::driver() const {
   return *driver_;
 }
 
-std::string Device::ErrorText(int error) const {
-  const char* text = nullptr;
-  if (driver_->cuGetErrorString(error, &text) != 0 || text == nullptr) text = "unknown error";
-  return fmt::format("{} (error {})", text, error);
-}
-
 void Device::Check(int error, const char* what) const {
   if (error == 0) return;
-  WriteLastWords({"kvasir: ", what, " failed on ", name_, ": ", ErrorText(error), "\n"});
+  WriteLastWords({"kvasir: ", what, " failed on ", name(), ": ", ErrorText(*driver_, error), "\n"});
   std::abort();
 }
 
@@ -192,7 +140,8 @@ StatusOr<Device::Memory> Device::Allocate(size_t size) {
   uint64_t address = 0;
   const int error = driver().cuMemAlloc_v2(&address, size);
   if (error != 0) {
-    return ResourceExhausted("{} has no {} MiB left: {}", name_, size >> 20, ErrorText(error));
+    return ResourceExhausted("{} has no {} MiB left: {}", name(), size >> 20,
+                             ErrorText(*driver_, error));
   }
   memory.device_ = this;
   memory.data_ = reinterpret_cast<std::byte*>(address);
@@ -208,7 +157,7 @@ StatusOr<Device::Memory> Device::AllocateOnHost(size_t size) {
   const int error = driver().cuMemHostAlloc(&address, size, /*flags: mapped for kernels*/ 2);
   if (error != 0) {
     return ResourceExhausted("cannot lock {} MiB of this machine's memory for {}: {}", size >> 20,
-                             name_, ErrorText(error));
+                             name(), ErrorText(*driver_, error));
   }
   memory.device_ = this;
   memory.data_ = static_cast<std::byte*>(address);
@@ -246,8 +195,22 @@ void Device::WaitForCopiesAside() {
   Check(driver().cuStreamWaitEvent(stream_, copied_, 0), "cuStreamWaitEvent");
 }
 
-bool Device::copies_aside_ended() const {
-  const int error = driver().cuStreamQuery(copy_stream_);
+void Device::LetCopiesAsideWait() {
+  Check(driver().cuEventRecord(copied_, stream_), "cuEventRecord");
+  Check(driver().cuStreamWaitEvent(copy_stream_, copied_, 0), "cuStreamWaitEvent");
+}
+
+void Device::MarkCopiesAside(Mark& mark) {
+  if (mark == nullptr) {
+    void* event = nullptr;
+    Check(driver().cuEventCreate(&event, kWithoutTiming), "cuEventCreate");
+    mark = Mark(event, [this](void* own) { driver().cuEventDestroy_v2(own); });
+  }
+  Check(driver().cuEventRecord(mark.get(), copy_stream_), "cuEventRecord");
+}
+
+bool Device::HasPassed(const Mark& mark) const {
+  const int error = driver().cuEventQuery(mark.get());
   if (error != kNotReady) Check(error, "a copy");
   return error == 0;
 }
@@ -256,7 +219,7 @@ void Device::LaunchBytes(const KernelCode& kernel, Grid grid, const void* params
   KV_CHECK(kernel.function != nullptr);
   void* arguments[] = {const_cast<void*>(params)};
   recorded_.has_value() ? recorded_->push_back(&kernel) : CountLaunches(std::array{&kernel});
-  if (!is_hopper_) {
+  if (!card_.is_hopper) {
     return Check(
         driver().cuLaunchKernel(kernel.function, grid.blocks_x, grid.blocks_y, 1, 32 * grid.warps,
                                 1, 1, grid.shared_bytes, stream_, arguments, nullptr),
@@ -313,8 +276,8 @@ StatusOr<Device::Graph> Device::EndRecording() {
   if (error == 0) error = driver().cuGraphUpload(graph.executable_, stream_);
   if (error != 0) {
     return ResourceExhausted(
-        "{} cannot hold the graphs of the steps: {}; give a smaller --kv-memory", name_,
-        ErrorText(error));
+        "{} cannot hold the graphs of the steps: {}; give a smaller --kv-memory", name(),
+        ErrorText(*driver_, error));
   }
   return graph;
 }

@@ -24,12 +24,9 @@
 #include <vector>
 
 #include "base/status.h"
+#include "gpu/card.h"
 
 namespace kvasir::gpu {
-
-enum class DeviceKind : uint8_t { kGpu, kSimulated };
-
-struct Driver;
 
 struct KernelCode {
   std::string name;
@@ -64,20 +61,20 @@ class Device {
   Device(const Device&) = delete;
   Device& operator=(const Device&) = delete;
 
-  const std::string& name() const { return name_; }
-  size_t free_bytes() const;
-  // Whether its memory is the machine's. free_bytes() then counts the page cache as used.
-  bool is_integrated() const { return is_integrated_; }
-  uint32_t multiprocessor_count() const { return multiprocessor_count_; }
-  uint32_t max_shared_bytes() const { return max_shared_bytes_; }  // For one block.
-  // Compute capability 9.0, with a driver that can overlap the kernels of a graph.
-  bool is_hopper() const { return is_hopper_; }
+  const Card& card() const { return card_; }
+  const std::string& name() const { return card_.name; }
+  size_t free_bytes() const;  // On an integrated GPU, the page cache counts as used.
+  uint32_t multiprocessor_count() const { return card_.multiprocessor_count; }
+  uint32_t max_shared_bytes() const { return card_.max_shared_bytes; }
 
   // The driver compiles only the kernels that are asked for. Each can be launched after the next
   // call of CompileKernels, which returns kUnavailable with the remedy if the driver fails.
   template <typename Params>
   Kernel<Params> Require(std::string_view name) {
-    return {&kernels_.try_emplace(std::string(name), KernelCode{std::string(name)}).first->second};
+    auto found = kernels_.find(name);
+    if (found == kernels_.end())
+      found = kernels_.emplace(name, KernelCode{std::string(name)}).first;
+    return {&found->second};
   }
   Status CompileKernels();
 
@@ -112,7 +109,12 @@ class Device {
   void CopyAside(void* to, const void* from, size_t size);
   // Work that is queued with Copy or Launch after this call starts when all earlier CopyAside copies have ended.
   void WaitForCopiesAside();
-  bool copies_aside_ended() const;
+  // The reverse: later calls of CopyAside wait for all earlier work of the first queue.
+  void LetCopiesAsideWait();
+  // A point in the second queue. Must not outlive the Device.
+  using Mark = std::shared_ptr<void>;
+  void MarkCopiesAside(Mark& mark);  // Moves it behind all copies so far.
+  bool HasPassed(const Mark& mark) const;
 
   template <typename Params>
   void Launch(Kernel<Params> kernel, Grid grid, const Params& params) {
@@ -157,19 +159,14 @@ class Device {
   void LaunchBytes(const KernelCode& kernel, Grid grid, const void* params);
   void CountLaunches(std::span<const KernelCode* const> kernels);
   void Check(int error, const char* what) const;
-  std::string ErrorText(int error) const;
 
   const Driver* driver_ = nullptr;
-  std::string name_;
-  bool is_integrated_ = false;
-  bool is_hopper_ = false;
-  uint32_t multiprocessor_count_ = 0;
-  uint32_t max_shared_bytes_ = 0;
+  Card card_;
   void* context_ = nullptr;
   void* stream_ = nullptr;
   void* copy_stream_ = nullptr;
-  void* copied_ = nullptr;  // The point in copy_stream_ that stream_ waits for.
-  std::map<std::string, KernelCode> kernels_;
+  void* copied_ = nullptr;  // The point in one queue that the other one waits for.
+  std::map<std::string, KernelCode, std::less<>> kernels_;
   uint64_t launch_count_ = 0;
   uint64_t wait_count_ = 0;
   uint64_t allocation_count_ = 0;

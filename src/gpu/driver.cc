@@ -29,6 +29,7 @@ StatusOr<Driver> Load() {
   KVASIR_FIND(cuDeviceGetName);
   KVASIR_FIND(cuDeviceGetAttribute);
   KVASIR_FIND(cuDevicePrimaryCtxRetain);
+  KVASIR_FIND(cuDevicePrimaryCtxRelease_v2);
   KVASIR_FIND(cuCtxSetCurrent);
   KVASIR_FIND(cuMemGetInfo_v2);
   KVASIR_FIND(cuModuleLoadDataEx);
@@ -43,7 +44,7 @@ StatusOr<Driver> Load() {
   KVASIR_FIND(cuStreamCreate);
   KVASIR_FIND(cuStreamDestroy_v2);
   KVASIR_FIND(cuStreamSynchronize);
-  KVASIR_FIND(cuStreamQuery);
+  KVASIR_FIND(cuEventQuery);
   KVASIR_FIND(cuStreamWaitEvent);
   KVASIR_FIND(cuEventCreate);
   KVASIR_FIND(cuEventRecord);

@@ -16,8 +16,11 @@
 namespace kvasir::gpu {
 
 // Attributes for cuDeviceGetAttribute.
+inline constexpr int kKilohertz = 13;
 inline constexpr int kMultiprocessorCount = 16;
 inline constexpr int kIntegrated = 18;
+inline constexpr int kMemoryKilohertz = 36;
+inline constexpr int kMemoryBusBits = 37;
 inline constexpr int kMajorCapability = 75;
 inline constexpr int kMinorCapability = 76;
 inline constexpr int kMaxSharedBytes = 97;  // For a block that asks for them.
@@ -39,7 +42,7 @@ constexpr bool IsValidGrid(uint32_t x, uint32_t y) {
 inline constexpr int kOutOfMemory = 2;
 inline constexpr int kNoCompiler = 221;
 inline constexpr int kUnsupportedPtxVersion = 222;
-inline constexpr int kNotReady = 600;  // What cuStreamQuery returns while the stream has work.
+inline constexpr int kNotReady = 600;  // What cuEventQuery returns before its point is reached.
 
 // The arguments of cuLaunchKernelEx.
 inline constexpr int kMayOverlap =
@@ -66,6 +69,7 @@ struct Driver {
   int (*cuDeviceGetName)(char* name, int size, int device);
   int (*cuDeviceGetAttribute)(int* value, int attribute, int device);
   int (*cuDevicePrimaryCtxRetain)(void** context, int device);
+  int (*cuDevicePrimaryCtxRelease_v2)(int device);
   int (*cuCtxSetCurrent)(void* context);
   int (*cuMemGetInfo_v2)(size_t* free, size_t* total);
   int (*cuModuleLoadDataEx)(void** module, const void* ptx, unsigned option_count, int* options,
@@ -81,10 +85,10 @@ struct Driver {
   int (*cuStreamCreate)(void** stream, unsigned flags);
   int (*cuStreamDestroy_v2)(void* stream);
   int (*cuStreamSynchronize)(void* stream);
-  int (*cuStreamQuery)(void* stream);
   int (*cuStreamWaitEvent)(void* stream, void* event, unsigned flags);
   int (*cuEventCreate)(void** event, unsigned flags);
   int (*cuEventRecord)(void* event, void* stream);
+  int (*cuEventQuery)(void* event);
   int (*cuEventDestroy_v2)(void* event);
   int (*cuStreamBeginCapture_v2)(void* stream, int mode);
   int (*cuStreamEndCapture)(void* stream, void** graph);

@@ -63,8 +63,8 @@ void MatrixSender::Send(std::span<const PackedMatrix> parts, const Matrix& to) {
   }
 }
 
-std::string EmbedKernelName(WeightFormat format) {
-  return fmt::format("embed_{}", TraitsOf(format).name);
+Kernel<EmbedParams> EmbedKernel(Device& device, WeightFormat format) {
+  return device.Require<EmbedParams>(fmt::format("embed_{}", TraitsOf(format).name));
 }
 
 RowTileBytes RowTileBytesOf(WeightFormat format, uint32_t rows, uint32_t columns) {
@@ -76,8 +76,7 @@ RowTileBytes RowTileBytesOf(WeightFormat format, uint32_t rows, uint32_t columns
   return {tiles * kTileBytes, tiles * shape.tile_scale_bytes};
 }
 
-RowTiles& TilesFor(WeightFormat format, Activations& activations) {
-  const InputForm form = InputFormOf(format);
+RowTiles& TilesFor(InputForm form, Activations& activations) {
   if (form == InputForm::kFloats) return activations.floats;
   return form == InputForm::kBlocks ? activations.blocks : activations.rotated;
 }

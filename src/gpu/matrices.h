@@ -5,7 +5,6 @@
 #include <cstddef>
 #include <cstdint>
 #include <span>
-#include <string>
 
 #include "base/status.h"
 #include "gpu/device.h"
@@ -18,7 +17,7 @@ namespace kvasir::gpu {
 inline constexpr size_t kAlignment = 256;
 
 // The matrix that has the outputs of all `parts`, one after the other, and lies at `memory`. It takes
-// MatrixBytes there. REQUIRES: one format and width; all parts but the last end with a whole panel.
+// MatrixBytes there. Each part begins with a new panel. REQUIRES: one format and width.
 Matrix StackOf(std::span<const PackedMatrix> parts, std::byte* memory);
 size_t MatrixBytes(const Matrix& matrix);
 
@@ -40,7 +39,8 @@ class MatrixSender {
   Device::Memory buffer_;
 };
 
-std::string EmbedKernelName(WeightFormat format);
+// Requires it from the device.
+Kernel<EmbedParams> EmbedKernel(Device& device, WeightFormat format);
 
 // The bytes of RowTiles::codes and RowTiles::scales for weights of a format.
 struct RowTileBytes {
@@ -48,8 +48,7 @@ struct RowTileBytes {
 };
 RowTileBytes RowTileBytesOf(WeightFormat format, uint32_t rows, uint32_t columns);
 
-// The form of `activations` that a format multiplies.
-RowTiles& TilesFor(WeightFormat format, Activations& activations);
+RowTiles& TilesFor(InputForm form, Activations& activations);
 
 }  // namespace kvasir::gpu
 

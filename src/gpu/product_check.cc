@@ -89,7 +89,7 @@ Status CheckProducts(KernelTrial& trial, const Products& products, const PackedM
   params.epsilon = kEpsilon;
   params.scale = 1;
   const RowTileBytes bytes = RowTileBytesOf(matrix.format, rows, matrix.cols);
-  RowTiles& tiles = TilesFor(matrix.format, params.to);
+  RowTiles& tiles = TilesFor(InputFormOf(matrix.format), params.to);
   KV_ASSIGN_OR_RETURN(tiles.codes, buffers.Take<uint8_t>(bytes.codes));
   KV_ASSIGN_OR_RETURN(tiles.scales, buffers.Take<uint8_t>(bytes.scales));
   KV_ASSIGN_OR_RETURN(params.x, buffers.Send(x));
@@ -113,7 +113,7 @@ Status CheckProducts(KernelTrial& trial, const Products& products, const PackedM
 
 Status CheckEmbeddings(KernelTrial& trial, const PackedMatrix& table) {
   Device& device = trial.device();
-  const auto embed = device.Require<EmbedParams>(EmbedKernelName(table.format));
+  const auto embed = EmbedKernel(device, table.format);
   Buffers buffers(device);
   std::vector<uint32_t> tokens(table.rows);
   std::iota(tokens.begin(), tokens.end(), 0);

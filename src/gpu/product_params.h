@@ -57,6 +57,7 @@ struct Matrix {
   uint32_t columns = 0;
   uint32_t slabs = 0;
   WeightFormat format = WeightFormat::kF32;
+  size_t expert_bytes = 0;  // With experts, these are the first one's, and the next lies so far on.
 };
 
 // The rows of a step in one InputForm. `codes` is null if no matrix needs that form.
@@ -79,6 +80,18 @@ struct RepackParams {
   uint32_t first_panel;
 };
 
+// Rows that one expert multiplies.
+struct ExpertGroup {
+  uint32_t expert;
+  uint32_t begin, end;  // The first row of a tile, and the end.
+};
+struct ExpertGroups {
+  ExpertGroup* list = nullptr;  // Null: all rows meet the same weights.
+  uint32_t* count = nullptr;
+  uint32_t max_count = 1;
+  uint32_t max_rows = 0;  // In a group.
+};
+
 // out[row][output] = the product. Whole panels are written.
 struct ProductParams {
   Matrix weights;
@@ -86,6 +99,7 @@ struct ProductParams {
   float* out;
   uint32_t out_stride;  // In floats; a multiple of 16.
   uint32_t rows;
+  ExpertGroups groups;
   uint32_t
       prefetched_slabs;  // While earlier kernels run, a block fetches so many into the L2 cache.
 };

@@ -53,7 +53,7 @@ Products::Products(Device& device, WeightFormat format, uint32_t max_rows) : dev
   };
   IsQuantized(format) ? add_all(kQuantizedTilings) : add_all(kFloatTilings);
   if (std::ranges::count(kTunedFormats, format) != 0) add_all(kTunedTilings);
-  if (format != WeightFormat::kR8 || !device.is_hopper()) return;
+  if (format != WeightFormat::kR8 || !device.card().is_hopper) return;
   for (const auto& [name, tiling] : kHopperTilings) {
     add("hopper", name,
         {{},
@@ -65,25 +65,29 @@ Products::Products(Device& device, WeightFormat format, uint32_t max_rows) : dev
   }
 }
 
-const Products::Variant& Products::Choose(const Matrix& weights, uint32_t rows) const {
+const Products::Variant& Products::Choose(const Matrix& weights, uint32_t rows,
+                                          uint32_t count) const {
   const auto time = [&](const Variant& variant) {
     const double outputs = variant.panels * kPanelOutputs;
     const double cycles =
         100 + outputs * variant.rows / (variant.persists ? 14 : 6) + (outputs + variant.rows) * 3;
-    return DivideUp(SharesOf(variant, weights, rows), device_->multiprocessor_count()) * cycles;
+    return DivideUp(count * SharesOf(variant, weights, rows), device_->multiprocessor_count()) *
+           cycles;
   };
   return *std::ranges::min_element(variants_, {}, time);
 }
 
 void Products::Launch(const Variant& variant, const Matrix& weights, Activations x, float* out,
-                      uint32_t out_stride) const {
-  uint32_t blocks = SharesOf(variant, weights, x.rows);
+                      uint32_t out_stride, const ExpertGroups& groups) const {
+  uint32_t blocks = groups.max_count *
+                    SharesOf(variant, weights, groups.list == nullptr ? x.rows : groups.max_rows);
   if (variant.persists) {
     const uint32_t side_by_side = device_->max_shared_bytes() / (variant.shared_bytes + 1024);
     blocks = std::min(blocks, std::max(side_by_side, 1u) * device_->multiprocessor_count());
   }
-  device_->Launch(variant.kernel, {blocks, 1, variant.warps, variant.shared_bytes},
-                  {weights, TilesFor(weights.format, x), out, out_stride, x.rows, 0});
+  device_->Launch(
+      variant.kernel, {blocks, 1, variant.warps, variant.shared_bytes},
+      {weights, TilesFor(InputFormOf(weights.format), x), out, out_stride, x.rows, groups, 0});
 }
 
 }  // namespace kvasir::gpu

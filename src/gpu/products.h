@@ -29,10 +29,11 @@ class Products {
   Products(Device& device, WeightFormat format, uint32_t max_rows);
 
   std::span<const Variant> variants() const { return variants_; }
-  const Variant& Choose(const Matrix& weights, uint32_t rows) const;
+  // For so many products of `rows` rows each.
+  const Variant& Choose(const Matrix& weights, uint32_t rows, uint32_t count = 1) const;
   // out[row * out_stride + output] = the product, for whole panels.
   void Launch(const Variant& variant, const Matrix& weights, Activations x, float* out,
-              uint32_t out_stride) const;
+              uint32_t out_stride, const ExpertGroups& groups = {}) const;
 
  private:
   Device* device_;

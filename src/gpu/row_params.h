@@ -16,18 +16,31 @@ inline constexpr uint32_t kRoomFloats = 288;
 inline constexpr uint32_t kRowWarps = 8;  // In a block, unless its parameters say otherwise.
 inline constexpr uint32_t kRoomsBytes = kRowWarps * kRoomFloats * sizeof(float);
 
-// sum = x + branch_scale * [norm](branch), and `to` = scale * norm(sum). A block for each row.
-struct NormalizeParams {
-  const float* x;            // [rows][columns], as are the other rows here.
-  const uint32_t* sources;   // The row of x for each row; null: the same.
-  const float* branch;       // Null: the sum is x, and is not written.
-  const float* branch_norm;  // Null: none.
+inline constexpr uint32_t kNoRow = UINT32_MAX;  // In a list of rows: nothing is computed there.
+
+// The result of a part, which joins the stream as in model/cpu/stream.h. Null vectors are left out:
+//   sum = (x + scale * norm(rows + bias) + late_bias) * sum_scale
+struct Branch {
+  const float* rows;  // Null: the sum is x, and is not written.
+  bool is_gathered;   // Its rows are numbered as those of x.
+  const float* bias;
   const float* norm;
-  float* sum;     // May be x, if there are no sources.
-  float* hidden;  // Gets norm(sum), unless it is null.
+  const float* late_bias;
+  const float* sum_scale;  // One number.
+  float epsilon;
+  float scale;
+};
+
+// `to` = scale * norm(sum). A block for each row.
+struct NormalizeParams {
+  const float* x;           // [rows][columns], as are the other rows here.
+  const uint32_t* sources;  // The row of x for each row; null: the same.
+  Branch branch;
+  const float* norm;  // Null: the sum stays as it is.
+  float* sum;         // May be x, if there are no sources.
+  float* hidden;      // Gets norm(sum), unless it is null.
   Activations to;
   float epsilon;
-  float branch_scale;
   float scale;
 
   static constexpr uint32_t kMaxWarps = 16;
@@ -42,9 +55,27 @@ struct NormalizeParams {
 
 // `to` = the gated activation. A warp for each 256 columns of each row.
 struct ActivateParams {
-  const float* gate_up;  // [rows][gate, up][columns]
+  const float* gates;
+  const float* ups;
+  uint32_t gate_stride, up_stride;
+  const uint32_t* up_rows;  // The row of `ups` for each row; null: the same.
   Activations to;
   Activation activation;
+  float gate_cap, up_cap;  // As in Experts.
+  // The expert of each row, or null. Then the others are by expert, and each may be null.
+  const uint32_t* experts;
+  const float* scales;
+  const float* gate_biases;
+  const float* up_biases;
+};
+
+// Copies runs of words within the step's input. A warp for each run.
+struct WordRun {
+  uint32_t from, to, count;
+};
+struct PatchParams {
+  uint32_t* input;
+  const WordRun* runs;
 };
 
 // Caps the logits, and finds the largest of each block. A warp for each row (x) and block (y).

@@ -33,8 +33,7 @@ using Work = std::function<void()>;
 
 struct Stream {
   std::deque<Work> queue;
-  uint64_t done = 0;   // Pieces of work that have left the queue.
-  bool asked = false;  // cuStreamQuery was called since the last new work.
+  uint64_t done = 0;  // Pieces of work that have left the queue.
   std::unique_ptr<std::vector<Work>>
       recording;  // The graph that is being recorded from it, if any.
 
@@ -52,6 +51,7 @@ struct Stream {
 struct Event {
   Stream* stream = nullptr;
   uint64_t end = 0;
+  bool asked = false;  // cuEventQuery was called since it was recorded.
 };
 
 int Put(void* to, Work work) {
@@ -61,7 +61,6 @@ int Put(void* to, Work work) {
     stream->recording->push_back(std::move(work));
   } else {
     stream->queue.push_back(std::move(work));
-    stream->asked = false;
   }
   return 0;
 }
@@ -97,6 +96,7 @@ int GetFunction(void** function, void* module, const char* name) {
 int GetAttribute(int* value, int attribute, int /*device*/) {
   *value = attribute == kIntegrated            ? 1
            : attribute == kMultiprocessorCount ? 4
+           : attribute == kKilohertz           ? 50'000
            : attribute == kMajorCapability     ? 8
            : attribute == kMaxSharedBytes      ? 227 << 10
                                                : 0;
@@ -147,6 +147,7 @@ constexpr Driver kDriver = {
         },
     .cuDeviceGetAttribute = GetAttribute,
     .cuDevicePrimaryCtxRetain = [](void** context, int) { return *context = &the_context, 0; },
+    .cuDevicePrimaryCtxRelease_v2 = [](int) { return 0; },
     .cuCtxSetCurrent = [](void* context) { return current_context = context, 0; },
     .cuMemGetInfo_v2 = GetMemory,
     .cuModuleLoadDataEx = [](void** module, const void*, unsigned, int*,
@@ -183,11 +184,6 @@ constexpr Driver kDriver = {
     .cuStreamDestroy_v2 =
         [](void* stream) { return Finish(stream), delete static_cast<Stream*>(stream), 0; },
     .cuStreamSynchronize = Finish,
-    .cuStreamQuery =
-        [](void* stream) {
-          if (std::exchange(static_cast<Stream*>(stream)->asked, true)) Finish(stream);
-          return static_cast<Stream*>(stream)->queue.empty() ? 0 : kNotReady;
-        },
     .cuStreamWaitEvent =
         [](void* stream, void* event, unsigned) {
           return Put(stream,
@@ -198,6 +194,12 @@ constexpr Driver kDriver = {
         [](void* event, void* of) {
           auto* const stream = static_cast<Stream*>(of);
           return *static_cast<Event*>(event) = {stream, stream->end()}, 0;
+        },
+    .cuEventQuery =
+        [](void* event) {
+          auto& [stream, end, asked] = *static_cast<Event*>(event);
+          if (std::exchange(asked, true)) stream->DoUntil(end);
+          return stream->done >= end ? 0 : kNotReady;
         },
     .cuEventDestroy_v2 = [](void* event) { return delete static_cast<Event*>(event), 0; },
     .cuStreamBeginCapture_v2 =

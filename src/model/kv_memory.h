@@ -54,7 +54,8 @@ class KvMemory {
   std::byte* block(uint32_t group, BlockId id) const {
     return groups_[group].blocks.data() + place(group, id) * groups_[group].block_bytes;
   }
-  size_t place(uint32_t group, BlockId id) const {  // As in KvShrink.
+  std::byte* pool(uint32_t group) const { return groups_[group].blocks.data(); }  // Its place 0.
+  size_t place(uint32_t group, BlockId id) const {                                // As in KvShrink.
     KV_CHECK_LT(Index(id), groups_[group].places.size());
     return groups_[group].places[Index(id)];
   }

@@ -1,5 +1,7 @@
 #include "model/runner.h"
 
+#include <algorithm>
+
 #include "base/check.h"
 
 namespace kvasir {
@@ -44,6 +46,17 @@ void CheckBatch(const Batch& batch, const ModelConfig& config, const KvLayout& l
       KV_CHECK_LT(static_cast<uint32_t>(Index(token)), config.vocab_size);
     }
   }
+}
+
+bool ReportsOtherRows(const Batch& batch, const ModelConfig& config) {
+  return std::ranges::any_of(batch.sequences, [&](const BatchSequence& one) {
+    return one.hidden_out.size() > (one.tokens.size() - one.logits_begin) * config.d_model;
+  });
+}
+
+Status CheckImagesWith(const ModelConfig& config, const KvLayout& layout) {
+  if (!config.images.whole_images() || !layout.staged()) return OkStatus();
+  return Unimplemented("this model does not support image input with int4 keys");
 }
 
 }  // namespace kvasir

@@ -23,6 +23,7 @@
 #include "kv/layout.h"
 #include "model/batch.h"
 #include "model/config/model_config.h"
+#include "model/device_profile.h"
 #include "model/step_counters.h"
 
 namespace kvasir {
@@ -43,6 +44,11 @@ void CheckBatch(const Batch& batch, const ModelConfig& config, const KvLayout& l
 // The part of CheckBatch that concerns a sequence's images.
 void CheckImageRows(const BatchSequence& sequence, const ModelConfig& config, bool embeds = true);
 
+// Whether a sequence wants the hidden states of rows without logits.
+bool ReportsOtherRows(const Batch& batch, const ModelConfig& config);
+// ModelRunner::CheckImages, for a runner that takes images.
+Status CheckImagesWith(const ModelConfig& config, const KvLayout& layout);
+
 class ModelRunner {
  public:
   virtual ~ModelRunner() = default;
@@ -50,12 +56,15 @@ class ModelRunner {
   virtual const ModelConfig& config() const = 0;
   virtual const KvLayout& kv_layout() const = 0;
   virtual const StepLimits& limits() const = 0;
+  virtual DeviceProfile profile() const { return {}; }
 
   // Computes the batch: writes its tokens' KV into their blocks and the logits asked for.
   // REQUIRES: within limits(); token ids in [0, vocab_size); positions below
   // config().context_length; every sequence has at least one token and blocks for all its
   // positions. Allocates nothing.
   virtual void Run(const Batch& batch) = 0;
+  // The same for a batch without logits, of which only the first part's KV is needed.
+  virtual void KeepFirstKv(const Batch& batch) { Run(batch); }
   // Whether the runner has lost a part of the model, which is for ever. No call waits then, no
   // further copy ends, and the results of the last Run must not be used.
   virtual bool has_failed() const { return false; }

@@ -387,7 +387,12 @@ std::vector<BoundPart> Weights::Bind(const ModelConfig& config) const {
 
 Weights Weights::Excerpt(std::span<const BoundPart> parts) const {
   Weights excerpt;
-  excerpt.layers_ = {0, 1};
+  excerpt.layers_ = {0, static_cast<uint32_t>(parts.size())};
+  const auto embeds = [](const BoundPart& part) {
+    return std::holds_alternative<LayerEmbedding>(part.part.operation);
+  };
+  if (std::ranges::any_of(parts, embeds)) excerpt.layer_embedding_ = layer_embedding_;
+  excerpt.paging_ = paging_;
   for (const BoundPart& part : parts) excerpt.parts_.push_back(part.weights);
   excerpt.token_embedding_ = token_embedding_;
   excerpt.head_ = head_;

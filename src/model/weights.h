@@ -138,7 +138,7 @@ class Weights {
   // weights were loaded for an equal configuration.
   std::vector<BoundPart> Bind(const ModelConfig& config) const;
 
-  // The weights of a model whose only layer has these parts. They refer to this object's memory.
+  // The weights of a model with a layer for each of these parts. They refer to this object's memory.
   Weights Excerpt(std::span<const BoundPart> parts) const;
 
   // The other layers' matrices have shapes but no bytes, so that a runner chooses its forms of

@@ -47,15 +47,11 @@ class BothRunners {
     block_count_ = sequences * layout.BlocksFor(tokens);
     const std::vector<uint32_t> counts(layout.group_count(), block_count_);
     device_weights_ = GpuWeights::Send(config, weights, *device_).value();
-    gpu_ = GpuModelRunner::Create(config, weights, device_weights_, layout, counts, sequences,
-                                  limits, *device_)
+    gpu_ = GpuModelRunner::Create({config, weights, device_weights_, *device_}, layout, counts,
+                                  sequences, limits)
                .value();
     for (uint32_t i = 0; i < sequences; ++i) kv_.emplace_back(cpu_->kv_memory(), i, tokens);
-    for (uint32_t g = 0; g < layout.group_count(); ++g) {
-      const std::vector<std::byte> stale(layout.block_bytes(g), std::byte{0xFF});
-      for (uint32_t b = 0; b < block_count_; ++b) gpu_->WriteKv(g, BlockId{b}, stale);
-      WaitForCopies();
-    }
+    CopyKvToGpu();
   }
 
   const PlainKv& kv(uint32_t sequence) const { return kv_[sequence]; }
@@ -67,14 +63,30 @@ class BothRunners {
     std::vector<TokenId> more(tokens.begin(), tokens.end());
     more.push_back(TokenId{1});  // Staged keys reach their block when a step goes beyond them.
     RunInChunks(*cpu_, kv_[sequence], more, 64, count + 1, {});
-    std::vector<std::byte> bytes(cpu_->kv_layout().block_bytes(0));
-    for (const BlockId block : kv_[sequence].blocks()) {
-      cpu_->ReadKv(0, block, bytes);
-      gpu_->WriteKv(0, block, bytes);
-      WaitForCopies();
-    }
+    CopyKvToGpu();
   }
 
+  void RunAndCompareLogits(const Batch& batch, const std::string& what) {
+    cpu_->Run(batch);
+    gpu_->Run(batch);
+    CompareLogits(batch, what);
+  }
+
+  // Each sequence wants the hidden states of its last `rows` rows.
+  void CompareReportedStates(Batch batch, uint32_t rows) {
+    const size_t floats = size_t{rows} * cpu_->config().d_model;
+    std::vector<float> states[2];
+    for (const int side : {0, 1}) {
+      states[side].assign(batch.sequences.size() * floats, static_cast<float>(side));
+      for (size_t i = 0; i < batch.sequences.size(); ++i)
+        batch.sequences[i].hidden_out = {&states[side][i * floats], floats};
+      side == 0 ? cpu_->Run(batch) : gpu_->Run(batch);
+    }
+    EXPECT_TRUE(gpu::AreSame(states[0], states[1])) << rows << " rows";
+    CompareLogits(batch, "beside the states");
+  }
+
+  // It also requires what holds for usual steps: two graphs, one wait and no allocation.
   void RunAndCompare(const Batch& batch, const std::string& what) {
     cpu_->Run(batch);
     const uint64_t waits = device_->wait_count();
@@ -91,6 +103,10 @@ class BothRunners {
     EXPECT_EQ(device_->wait_count(), waits + 1) << what;
     EXPECT_EQ(device_->allocation_count(), allocations) << what;
     EXPECT_EQ(device_->graph_launch_count(), graphs + 2) << what << ": the layers and the head";
+    CompareLogits(batch, what);
+  }
+
+  void CompareLogits(const Batch& batch, const std::string& what) {
     for (uint32_t row = 0; row < batch.logits_row_count(); ++row) {
       const std::span<const float> cpu = cpu_->AllLogits(row).values;
       const std::span<const float> gpu = gpu_->AllLogits(row).values;
@@ -139,10 +155,10 @@ class BothRunners {
 
   void CompareKv(const std::string& what) {
     const KvLayout& layout = cpu_->kv_layout();
-    for (uint32_t g = 0; g < layout.group_count(); ++g) {
+    for (uint32_t g = 0; g < layout.stored_group_count(); ++g) {
       std::vector<std::byte> cpu(layout.block_bytes(g));
       std::vector<std::byte> gpu(layout.block_bytes(g));
-      for (uint32_t b = 0; b < block_count_; ++b) {
+      for (uint32_t b = 0; b < BlockCount(g); ++b) {
         cpu_->ReadKv(g, BlockId{b}, cpu);
         gpu_->ReadKv(g, BlockId{b}, gpu);
         WaitForCopies();
@@ -202,6 +218,24 @@ class BothRunners {
   }
 
  private:
+  uint32_t BlockCount(uint32_t group) const {
+    const KvLayout& layout = cpu_->kv_layout();
+    return group < layout.group_count() ? block_count_
+                                        : static_cast<uint32_t>(kv_.size()) * layout.state_pieces();
+  }
+
+  void CopyKvToGpu() {
+    for (uint32_t g = 0; g < cpu_->kv_layout().stored_group_count(); ++g) {
+      const size_t size = cpu_->kv_layout().block_bytes(g);
+      std::vector<std::byte> bytes(BlockCount(g) * size);
+      for (uint32_t b = 0; b < BlockCount(g); ++b) {
+        cpu_->ReadKv(g, BlockId{b}, {&bytes[b * size], size});
+        gpu_->WriteKv(g, BlockId{b}, {&bytes[b * size], size});
+      }
+      WaitForCopies();
+    }
+  }
+
   void WaitForCopies() {
     ASSERT_TRUE(Eventually([&] { return gpu_->UnfinishedKvCopies() == 0; }));
   }
@@ -240,7 +274,7 @@ inline void ExpectSameBits(const ModelConfig& config, const Weights& weights, ui
       sequence.logits_begin = size - 1;
       sequence.largest_only = s == 1 ? step % 3 : s / 2;
       sequence.may_read_all = s == 2;
-      sequence.kv = runners.kv(s).view(done[s]);
+      sequence.kv = runners.kv(s).view(done[s], done[s] + size);
       batch.sequences.push_back(sequence);
       done[s] += size;
     }

@@ -62,12 +62,15 @@ Status Check(const RandomModel& model, KvTypes types, const std::string& left_ou
   const GpuWeights sent = GpuWeights::Send(model.config(), model.weights(), *device).value();
   WorkerTeam team(2);
   gpu::KernelTrial trial(*device);
-  return CheckGpuKernels({model.config(), model.weights(), sent, types, 512}, team, trial);
+  return CheckGpuKernels({model.config(), model.weights(), sent, *device}, types, 512, team, trial);
 }
 
 TEST(GpuCheck, AnyWrongKernelIsNamed) {
-  const RandomModel model({{{Attending(2, 1, 32), Feeding(64)}}, {{Attending(8, 1, 16, 40)}}},
-                          {.formats = {WeightFormat::kR8}});
+  const RandomModel model(
+      {{{Attending(2, 1, 32), Feeding(64)}},
+       {{Attending(8, 1, 16, 40), {"ffn_norm.weight", Experts{.routing = {4, 2}, .width = 64}}}},
+       {{{"attn_norm.weight", DeltaRule{.heads = {2, 32, 1, 16}, .taps = 4}}}}},
+      {.formats = {WeightFormat::kR8}});
   for (const KvType type : {KvType::kR8, KvType::kInt4}) {
     ASSERT_EQ(Check(model, {type, type}, ""), OkStatus());
     std::set<std::string> kernels;
@@ -97,7 +100,7 @@ TEST(GpuCheck, AStartCompilesOnlyItsKernelsAndRefusesAWrongOne) {
   const std::string file = writer.Finish();
   LoadedModelOptions options;
   options.gpu = gpu::DeviceKind::kGpu;
-  options.gpu_driver = &FaultyDriver::LeavingOut("");
+  options.device = gpu::Device::Open(FaultyDriver::LeavingOut("")).value();
   ASSERT_EQ(LoadedModel::Load(BytesOf(file), options).status(), OkStatus());
   std::set<std::string> kernels;
   for (const auto& [function, name] : FaultyDriver::names) kernels.insert(name);
@@ -105,10 +108,10 @@ TEST(GpuCheck, AStartCompilesOnlyItsKernelsAndRefusesAWrongOne) {
                            "repack_F32", "embed_F32", "multiply_F32_32x4", "multiply_F32_32x16",
                            "multiply_F32_64x32", "normalize", "prepare_heads_128",
                            "attend_f16_f16_1_short", "attend_f16_f16_8_short", "collect_128",
-                           "activate", "finish_logits", "find_largest"));
-  options.gpu_driver = &FaultyDriver::LeavingOut("prepare_heads_128");
+                           "activate", "patch_input", "finish_logits", "find_largest"));
+  options.device = gpu::Device::Open(FaultyDriver::LeavingOut("prepare_heads_128")).value();
   EXPECT_THAT(std::string(MessageOf(LoadedModel::Load(BytesOf(file), options).status())),
-              HasSubstr("in the kernel prepare_heads_128, "));
+              HasSubstr("in the kernel patch_input or prepare_heads_128, "));
 }
 
 }  // namespace

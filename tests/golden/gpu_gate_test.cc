@@ -86,15 +86,15 @@ TEST(GpuGate, TheLargestStepFitsTheGrids) {
   const KvMemory memory = PlainMemory(model.config, 1, kRows, 16, {KvType::kInt4, KvType::kInt4});
   const GpuWeights weights = GpuWeights::Send(model.config, model.weights, *device).value();
   const uint32_t blocks = memory.layout().BlocksFor(kRows);
-  const auto runner = GpuModelRunner::Create(model.config, model.weights, weights, memory.layout(),
-                                             {&blocks, 1}, 1, {kRows, 1, kRows}, *device)
+  const auto runner = GpuModelRunner::Create({model.config, model.weights, weights, *device},
+                                             memory.layout(), {&blocks, 1}, 1, {kRows, 1, kRows})
                           .value();
   const std::vector<TokenId> tokens(kRows, TokenId{3});
   const PlainKv kv(memory, 0, kRows);
   Batch batch;
   batch.sequences.push_back({tokens, 0, 0, kv.view(0)});
   runner->Run(batch);
-  EXPECT_EQ(runner->totals().launches, 11u + 5u + 1u);
+  EXPECT_EQ(runner->totals().launches, 11u + 5u + 2u);
   EXPECT_EQ(invalid_grids, 0);
 }
 
@@ -118,7 +118,7 @@ TEST(GpuGate, ALayerIsTenLaunches) {
     sequence.kv = runners.kv(0).view(step);
     sequence.largest_only = step == 2 ? 1 : 0;
     runners.RunAndCompare(batch, "step");
-    EXPECT_EQ(runners.TakeLaunches(), 10 * model.config.layer_count() + 5);
+    EXPECT_EQ(runners.TakeLaunches(), 10 * model.config.layer_count() + 5 + (step == 0 ? 1 : 0));
   }
   // Three tokens, each of which has K and V in half precision, and sees less than one unit of 16.
   const uint64_t token_bytes = 2 * sizeof(uint16_t) *
@@ -139,7 +139,7 @@ TEST(GpuGate, AStepOfSmolLm2MovesTheDocumentedBytes) {
   constexpr uint64_t kLayers = 30;
   constexpr uint64_t kLayerBytes = 2'304 + 345'600 + 207'360 + 2'304 + 1'105'920 + 552'960;
   constexpr uint64_t kHeadBytes = 2'304 + 30'081'024;
-  EXPECT_EQ(runners.TakeLaunches(), 305u);
+  EXPECT_EQ(runners.TakeLaunches(), 306u);
   EXPECT_EQ(runners.totals().weight_bytes, kLayers * kLayerBytes + kHeadBytes);
   EXPECT_EQ(runners.totals().kv_written_bytes, kLayers * 768);
   EXPECT_EQ(runners.totals().kv_read_bytes, kLayers * 768 * kUnitTokens);

@@ -49,7 +49,8 @@ void CheckAttention(const Part& attention, KvTypes types, std::unique_ptr<gpu::D
 }
 
 TEST(GpuShapes, EveryHeadSize) {
-  for (const uint32_t dim : {16U, 32U, 48U, 64U, 80U, 96U, 112U, 128U, 160U, 192U, 240U, 256U}) {
+  for (const uint32_t dim :
+       {16U, 32U, 48U, 64U, 80U, 96U, 112U, 128U, 160U, 192U, 240U, 256U, 384U, 512U}) {
     for (const KvTypes types : {KvTypes{}, kR8Kv}) {
       SCOPED_TRACE(fmt::format("{} channels, {}", dim, NameOf(types)));
       CheckAttention(Attending(2, 1, dim), types, gpu::DeviceForTest());

@@ -15,7 +15,6 @@
 #include "gpu/device_for_test.h"
 #include "model/config/report.h"
 #include "model/gpu/runner.h"
-#include "model/gpu/support.h"
 #include "model/reference/forward.h"
 #include "tests/golden/golden_model.h"
 #include "tests/golden/random_model.h"
@@ -107,8 +106,8 @@ class UnevenModel : public RandomModel {
     const std::unique_ptr<gpu::Device> device = gpu::DeviceForTest();
     const GpuWeights sent = GpuWeights::Send(config(), weights(), *device).value();
     KV_ASSIGN_OR_RETURN(const auto runner,
-                        GpuModelRunner::Create(config(), weights(), sent, layout, counts, 1,
-                                               cpu->limits(), *device));
+                        GpuModelRunner::Create({config(), weights(), sent, *device}, layout, counts,
+                                               1, cpu->limits()));
     return Run(*runner, PlainKv(cpu->kv_memory(), 0, kUnevenTokens), chunk, from);
   }
 
@@ -162,42 +161,14 @@ TEST(LayerShapes, NoBitDependsOnTheSizeOfSteps) {
 
 TEST(LayerShapes, TheGpuGivesTheBitsOfTheCpu) {
   for (const auto& [layers, type] : {std::pair(LayersOfTwoGroups(), KvType::kF16),
-                                     {WithOnePostNorm(LayersOfTwoGroups()), KvType::kInt4}}) {
+                                     {WithOnePostNorm(LayersOfFourGroups()), KvType::kInt4},
+                                     {LayersWithRareSettings(), KvType::kR8},
+                                     {WithOnePostNorm(LayersWithRareSettings()), KvType::kInt4}}) {
     UnevenModel model(layers);
     const StatusOr<std::vector<float>> logits =
         model.GpuLogits(37, kUnevenTokens - 9, {type, type});
     ASSERT_TRUE(logits.ok()) << logits.status();
     EXPECT_EQ(*logits, model.CpuLogits(100, kUnevenTokens - 9, {type, type}));
-  }
-}
-
-TEST(LayerShapes, TheGpuRefusesMoreShapesOfKvThanItHas) {
-  const Status status = UnevenModel(LayersOfFourGroups()).GpuLogits(37, 0).status();
-  EXPECT_EQ(status.code(), StatusCode::kUnimplemented);
-  EXPECT_THAT(std::string(MessageOf(status)),
-              testing::HasSubstr("4 different shapes, and a GPU supports 2; use --device cpu"));
-}
-
-TEST(LayerShapes, TheGpuRefusesEachRareSetting) {
-  using Change = void (*)(Part&, Attention&);
-  const Change changes[] = {
-      [](Part&, Attention& shape) { shape.sinks = true; },
-      [](Part&, Attention& shape) { shape.output_bias = true; },
-      [](Part&, Attention& shape) { shape.rope.yarn.rounds = false; },
-      [](Part&, Attention& shape) { shape.qk_norm_across_heads = true; },
-      [](Part&, Attention& shape) { shape.v_norm = true; },
-      [](Part&, Attention& shape) { shape.v_from_k = true; },
-      [](Part&, Attention& shape) { shape.gate = AttentionGate::kOwnMatrix; },
-      [](Part&, Attention& shape) { shape.gate = AttentionGate::kInQueries; },
-      [](Part&, Attention& shape) { shape.kv_layer = 0; },
-      [](Part& part, Attention&) { part.norm = {}; },
-      [](Part& part, Attention&) { part.sum_scale = "layer_output_scale.weight"; },
-      [](Part& part, Attention&) { part.post_norm_eps = 1e-8f; }};
-  for (const Change& change : changes) {
-    Part part = Attending(2, 2, 16);
-    change(part, std::get<Attention>(part.operation));
-    EXPECT_EQ(CheckGpuSupport(part.kind(), part.Settings()).code(), StatusCode::kUnimplemented)
-        << &change - changes;
   }
 }
 

@@ -53,7 +53,7 @@ class RandomModel {
     config_.layers = std::move(layers);
     bytes_ = WriteFile(options);
     file_ = std::make_unique<GgufFile>(GgufFile::Parse(BytesOf(bytes_)).value());
-    KV_CHECK(CheckModelConfig(*file_, config_).ok());
+    KV_CHECK_EQ(CheckModelConfig(*file_, config_).message(), "");
     WorkerTeam team(2);
     weights_ = std::make_unique<Weights>(Weights::Load(*file_, config_, team, {}).value());
   }
@@ -73,23 +73,28 @@ class RandomModel {
   std::string WriteFile(const RandomModelOptions& options) {
     GgufWriter writer;
     size_t turn = 0;
-    const auto write = [&](std::string_view name, uint32_t cols, uint32_t rows) {
+    const auto write = [&](std::string_view name, uint32_t cols, uint32_t rows, bool is_vector) {
+      const bool is_plain = is_vector || name.ends_with("gate_inp.weight");
       const WeightFormat format =
-          rows == 1 ? WeightFormat::kF32 : options.formats[turn++ % options.formats.size()];
-      const float scale = rows == 1 ? 1.0F : 1.0F / std::sqrt(static_cast<float>(cols));
+          is_plain ? WeightFormat::kF32 : options.formats[turn++ % options.formats.size()];
+      const float scale = is_vector ? 1.0F : 1.0F / std::sqrt(static_cast<float>(cols));
       std::vector<float> values(size_t{rows} * cols);
-      for (float& value : values) value = rng_.Normal() * scale;
+      for (float& value : values) {
+        value = rng_.Normal() * scale;
+        if (name.ends_with("ssm_a")) value = -std::exp(2 * value - 2);  // A state must decay.
+      }
       if (options.edit) options.edit(name, values);
       const std::vector<std::byte> bytes = Encode(format, values, cols);
       writer.Tensor(name, {cols, rows}, TraitsOf(format).gguf_type,
                     {reinterpret_cast<const char*>(bytes.data()), bytes.size()});
     };
-    write(kEmbeddingTensor, config_.d_model, config_.vocab_size);
-    write(kOutputNormTensor, config_.d_model, 1);
+    write(kEmbeddingTensor, config_.d_model, config_.vocab_size, false);
+    write(kOutputNormTensor, config_.d_model, 1, true);
     for (uint32_t i = 0; i < config_.layer_count(); ++i) {
       for (const Part& part : config_.layers[i].parts) {
         for (const TensorUse& use : part.Tensors(i, config_.d_model)) {
-          if (use.first_row == 0) write(use.name, use.cols, std::max(use.file_rows, 1U));
+          const uint32_t rows = use.is_vector() ? use.vector_count : use.file_rows;
+          if (use.first_row == 0) write(use.name, use.cols, rows, use.is_vector());
         }
       }
     }

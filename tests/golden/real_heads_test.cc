@@ -86,19 +86,15 @@ TEST(RealHeads, LatentAttentionRefusesQuantizedKv) {
               testing::HasSubstr("KV int8           not with latent attention"));
 }
 
-TEST(RealHeads, TheGpuRefusesThem) {
+TEST(RealHeads, TheGpuRefusesLatentOrWiderOnes) {
   const auto refusal = [](const ModelConfig& config) {
-    return std::string(MessageOf(CheckGpuSupport(config, KvLayoutFor(config, 16))));
+    return std::string(MessageOf(CheckGpuSupport(config)));
   };
-  EXPECT_THAT(refusal(LoadRealHeads("gemma4", Gemma4Keys()).config),
-              testing::HasSubstr("'v_norm'; use --device cpu"));
   EXPECT_THAT(refusal(LoadRealHeads("latent_5", LatentKeys(5)).config),
               testing::HasSubstr("'latent_kv_rank'; use --device cpu"));
-  const std::string wide = TinyModel("llama", {.heads = 2, .head_dim = 272});
-  ModelConfig config = *ReadModelConfig(*GgufFile::Parse(BytesOf(wide)));
-  EXPECT_THAT(refusal(config), testing::HasSubstr("at most 256 dimensions, not of 272"));
-  config.embedding_norm = true;
-  EXPECT_THAT(refusal(config), testing::HasSubstr("cannot normalize embeddings"));
+  const std::string wide = TinyModel("llama", {.heads = 2, .head_dim = 528});
+  const ModelConfig config = *ReadModelConfig(*GgufFile::Parse(BytesOf(wide)));
+  EXPECT_THAT(refusal(config), testing::HasSubstr("at most 512 dimensions, not of 528"));
 }
 
 // A prompt needs only the KV, and layers that share it add none.

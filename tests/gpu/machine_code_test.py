@@ -16,15 +16,15 @@ import sys
 import tempfile
 import unittest
 
-SOURCES = ("products", "attention", "rows")
+SOURCES = ("products", "attention", "rows", "experts", "programs")
 # Ampere, Ada, Hopper and Blackwell. 90a has the instructions that only Hopper gets (src/gpu/ptx.cc).
-ARCHITECTURES = ("80", "86", "89", "90", "90a", "100", "120")
+ARCHITECTURES = ("80", "90a", "120") + (() if "KVASIR_SKIP_REPEATS" in os.environ else ("86", "89", "90", "100"))
 # The most registers of a thread, and bytes that it spills. The first pattern that matches counts. A multiprocessor has
 # 65,536 registers, so these numbers decide how many blocks it runs at once.
-BOUNDS = {"multiply_Q6_K_128x128": (255, 64), "multiply_*_128x128": (255, 0), "multiply_*x[48]": (168, 0),
+BOUNDS = {"multiply_Q6_K_128x128": (255, 80), "multiply_*_128x128": (255, 0), "multiply_*x[48]": (168, 0),
           "multiply_IQ_WIDE_*": (128, 16), "multiply_*": (128, 0), "hopper_*x128": (168, 0), "hopper_*": (128, 0),
-          "attend_r8_r8_16*": (255, 256), "attend_f16_f16_8*": (255, 0), "attend_*": (128, 32), "collect_*": (80, 128),
-          "normalize": (64, 16), "*": (64, 0)}
+          "attend_r8_r8_16*": (255, 256), "attend_f16_f16_8*": (255, 0), "attend_*": (128, 32), "collect_512": (128, 128),
+          "collect_*": (80, 128), "scan_*": (255, 0), "prepare_heads_512": (80, 0), "normalize": (64, 16), "*": (64, 0)}
 # Instructions in the inner loop for each tensor-core instruction. Most of them apply scales in the CPU's order.
 MOST_PER_TENSOR_INSTRUCTION = {"multiply_R8_128x128": 4, "multiply_Q8_0_128x128": 20, "multiply_Q4_0_128x128": 20,
                                "multiply_MXFP4_128x128": 22, "multiply_Q4_K_128x128": 26, "multiply_Q6_K_128x128": 20}

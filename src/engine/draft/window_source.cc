@@ -10,8 +10,6 @@
 namespace kvasir {
 namespace {
 
-// With more streams, the model's rows are no longer cheap enough for guesses.
-constexpr uint32_t kMaxWindows = 8;
 // A small model guesses hardly better with more text, and reads this much in about one of the model's
 // steps. Repeats of earlier text are left to the n-grams.
 constexpr uint32_t kMaxWindowTokens = 512;
@@ -29,13 +27,15 @@ Status CheckDraftContext(const ModelConfig& draft) {
                          Counted(draft.context_length, "token"), DraftText::kMinWindowTokens);
 }
 
-WindowSizes::WindowSizes(KvLayout draft_layout, uint32_t draft_context, uint32_t max_batch)
-    : count(std::min(max_batch, kMaxWindows)),
+WindowSizes::WindowSizes(KvLayout draft_layout, uint32_t draft_context, uint32_t max_batch,
+                         const DeviceProfile& device)
+    : count(std::min(max_batch, device.draft_windows())),
       tokens(std::min(draft_context, kMaxWindowTokens)),
       layout(std::move(draft_layout)),
       block_counts(layout.group_count(), count * layout.BlocksFor(tokens)),
       state_count(layout.has_states() ? count * WindowSource::kStatesOfWindow : 0),
-      limits{kMaxWindowRows, count, count * kFirstLogitsRows} {}
+      limits{std::max(kMaxWindowRows, 2 * count * kFirstRoundRows), count,
+             count * kFirstLogitsRows} {}
 
 uint64_t WindowSizes::kv_bytes() const {
   const uint64_t states = layout.has_states() ? StateBytes(layout, {state_count, count}) : 0;

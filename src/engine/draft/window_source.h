@@ -35,9 +35,10 @@ Status CheckDraftContext(const ModelConfig& draft);
 // What the runner of a WindowSource needs.
 struct WindowSizes {
   // `max_batch` is the most answers that the model runs at once.
-  WindowSizes(KvLayout draft_layout, uint32_t draft_context, uint32_t max_batch);
-  WindowSizes(const ModelConfig& draft, uint32_t max_batch)
-      : WindowSizes(KvLayoutFor(draft, kUnitTokens), draft.context_length, max_batch) {}
+  WindowSizes(KvLayout draft_layout, uint32_t draft_context, uint32_t max_batch,
+              const DeviceProfile& device = {});
+  WindowSizes(const ModelConfig& draft, uint32_t max_batch, const DeviceProfile& device = {})
+      : WindowSizes(KvLayoutFor(draft, kUnitTokens), draft.context_length, max_batch, device) {}
 
   uint64_t kv_bytes() const;
 

@@ -123,7 +123,6 @@ StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& co
 
 Status MakeRoomForHead(const ModelConfig& config, const KvLayout& layout, const KvSize& plain,
                        LoadedModelOptions& options) {
-  if (options.gpu.has_value()) return Unimplemented("MTP heads run only with --device cpu");
   if (!options.head->keeps_kv()) return OkStatus();
   const HeadMemory::Options memory =
       DraftHead::MemoryFor(*options.head, config, layout.block_tokens, plain.block_counts[0],

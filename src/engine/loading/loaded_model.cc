@@ -10,6 +10,7 @@
 #include "base/byte_size.h"
 #include "base/check.h"
 #include "engine/draft/window_source.h"
+#include "engine/loading/gpu_room.h"
 #include "engine/loading/kv_size.h"
 #include "engine/loading/load_heads.h"
 #include "kv/sizing.h"
@@ -95,11 +96,13 @@ StatusOr<std::unique_ptr<LoadedModel>> LoadedModel::Load(GgufFile gguf,
     KV_ASSIGN_OR_RETURN(model->team_, WorkerTeam::Create(options.thread_count));
   }
   if (options.gpu.has_value()) {
-    KV_RETURN_IF_ERROR(CheckGpuSupport(model->config_, layout));
-    KV_ASSIGN_OR_RETURN(model->gpu_, options.gpu_driver != nullptr
-                                         ? gpu::Device::Open(*options.gpu_driver)
-                                         : gpu::Device::Open(*options.gpu));
-    KV_ASSIGN_OR_RETURN(options.kv_bytes_cap, model->GpuMemoryForKv(options, layout));
+    KV_RETURN_IF_ERROR(CheckGpuSupport(model->config_));  // This says more than a missing driver.
+    model->gpu_ = options.device;
+    if (model->gpu_ == nullptr) {
+      KV_ASSIGN_OR_RETURN(model->gpu_, gpu::Device::Open(*options.gpu));
+    }
+    KV_ASSIGN_OR_RETURN(options.kv_bytes_cap,
+                        GpuRoomForKv(model->file_, model->config_, options, *model->gpu_));
   }
   KV_ASSIGN_OR_RETURN(const KvSize size, SizeKv(options, model->config_, layout));
   if (options.head != nullptr) {
@@ -122,11 +125,11 @@ StatusOr<std::unique_ptr<LoadedModel>> LoadedModel::Load(GgufFile gguf,
 Status LoadedModel::MoveWeightsToGpu(const LoadedModelOptions& options) {
   KV_ASSIGN_OR_RETURN(gpu_weights_, GpuWeights::Send(config_, *weights_, *gpu_));
   // The simulated GPU runs the code that the tests have run, and would take minutes.
-  if (options.gpu == gpu::DeviceKind::kGpu) {
+  if (options.gpu == gpu::DeviceKind::kGpu && options.checks_kernels) {
     const uint32_t max_rows = std::max(options.limits.max_rows, options.long_step_rows);
     gpu::KernelTrial trial(*gpu_);
-    KV_RETURN_IF_ERROR(CheckGpuKernels(
-        {config_, *weights_, gpu_weights_, options.kv_types, max_rows}, *team_, trial));
+    KV_RETURN_IF_ERROR(CheckGpuKernels({config_, *weights_, gpu_weights_, *gpu_}, options.kv_types,
+                                       max_rows, *team_, trial));
   }
   weights_->KeepEmbeddingOnly();
   return OkStatus();
@@ -136,16 +139,20 @@ Status LoadedModel::LoadDraft(GgufFile gguf, const WeightsLoadOptions& loading) 
   // The draft's own runner and cache only probe its weights, so they are as small as possible.
   LoadedModelOptions options;
   options.team = team_;
+  if (gpu_ != nullptr) options.gpu = gpu::DeviceKind::kGpu;
+  options.device = gpu_;
+  options.checks_kernels = false;  // A draft's bits decide nothing.
   options.context_tokens = kUnitTokens;
   options.limits = {kUnitTokens, 1, 1};
   options.loading = loading;
   KV_ASSIGN_OR_RETURN(std::unique_ptr<LoadedModel> draft, Load(std::move(gguf), options));
   KV_ASSIGN_OR_RETURN(const ModelConfig config,
                       ReadModelConfig(draft->file_, /*context_tokens=*/0));
-  auto sizes = std::make_unique<const WindowSizes>(config, runner_->limits().max_sequences);
+  auto sizes = std::make_unique<const WindowSizes>(config, runner_->limits().max_sequences,
+                                                   runner_->profile());
   KV_ASSIGN_OR_RETURN(window_runner_,
                       draft->MakeRunner(sizes->layout, sizes->block_counts, sizes->count,
-                                        sizes->limits, sizes->state_count));
+                                        sizes->limits, {sizes->state_count}));
   draft_ = std::move(draft);
   windows_ = std::move(sizes);
   return OkStatus();
@@ -180,8 +187,9 @@ Status LoadedModel::LoadHead(const DraftHeadFile& file, const WeightsLoadOptions
   KV_RETURN_IF_ERROR(head_room_);
   const HeadMemory::Options memory = DraftHead::MemoryFor(file, config_, kv_->layout().block_tokens,
                                                           kv_->block_count(0), sequence_ids_);
-  KV_ASSIGN_OR_RETURN(head_,
-                      DraftHead::Load(file, {*cpu_runner(), *weights_, *team_}, memory, loading));
+  KV_ASSIGN_OR_RETURN(
+      head_, DraftHead::Load(file, {*runner_, *weights_, *team_, gpu_.get(), &gpu_weights_}, memory,
+                             loading));
   if (file.keeps_kv()) kv_->EndHitsAtBorders();
   return OkStatus();
 }
@@ -244,7 +252,7 @@ Status LoadedModel::CreateRunner(const LoadedModelOptions& options) {
   KV_ASSIGN_OR_RETURN(runner_, options.make_staged_runner
                                    ? options.make_staged_runner(config_, *weights_, cache, limits)
                                    : MakeRunner(cache.layout, cache.block_counts,
-                                                cache.max_sequences, limits, size.states.slots));
+                                                cache.max_sequences, limits, size.states));
   KV_ASSIGN_OR_RETURN(kv_, KvCache::Create(cache));
   newest_keys_bytes_ = cache.layout.newest_keys_bytes() * options.max_sequences;
   kv_bytes_ = kv_->usage().total + newest_keys_bytes_ +
@@ -254,13 +262,13 @@ Status LoadedModel::CreateRunner(const LoadedModelOptions& options) {
 
 StatusOr<std::unique_ptr<ModelRunner>> LoadedModel::MakeRunner(
     const KvLayout& layout, std::span<const uint32_t> block_counts, uint32_t max_sequences,
-    const StepLimits& limits, uint32_t state_count) {
+    const StepLimits& limits, StateCounts states) {
   if (gpu_ != nullptr) {
-    return GpuModelRunner::Create(config_, *weights_, gpu_weights_, layout, block_counts,
-                                  max_sequences, limits, *gpu_);
+    return GpuModelRunner::Create({config_, *weights_, gpu_weights_, *gpu_}, layout, block_counts,
+                                  max_sequences, limits, states);
   }
   // Some of the `max_sequences` may never have newest keys: memory that is not touched is free.
-  StatusOr<KvMemory> memory = KvMemory::Allocate(layout, block_counts, max_sequences, state_count);
+  StatusOr<KvMemory> memory = KvMemory::Allocate(layout, block_counts, max_sequences, states.slots);
   if (!memory.ok()) {
     return ResourceExhausted("cannot allocate the KV memory: {}; lower --kv-memory or --ctx",
                              MessageOf(memory.status()));
@@ -269,35 +277,10 @@ StatusOr<std::unique_ptr<ModelRunner>> LoadedModel::MakeRunner(
   return CpuModelRunner::Create(config_, *weights_, *std::move(memory), limits, *team_);
 }
 
-StatusOr<uint64_t> LoadedModel::GpuMemoryForKv(const LoadedModelOptions& options,
-                                               const KvLayout& layout) {
-  const bool shares_memory = gpu_->is_integrated() && options.host_bytes.has_value();
-  const uint64_t free = shares_memory ? *options.host_bytes : gpu_->free_bytes();
-  const Weights outline = Weights::Outline(file_, config_);
-  const uint64_t weights = GpuWeights::Bytes(config_, outline);
-  const uint64_t scratch = GpuModelRunner::ScratchBytes(
-      config_, outline, layout, options.max_sequences + options.held_prefixes, options.limits,
-      *gpu_);
-  const uint32_t context = options.context_tokens == 0 ? 1 : options.context_tokens;
-  const uint64_t least_kv =
-      std::max(options.kv_bytes, KvSequenceBytes(layout, context, options.limits.max_rows));
-  const uint64_t needed = weights + scratch + least_kv;
-  if (needed > free) {
-    return ResourceExhausted(
-        "{} has {} free, and this model needs {}: {} for weights, {} for computing and {} for KV; "
-        "give {} or use --device cpu",
-        gpu_->name(), ShownBytes(free), ShownBytes(needed), ShownBytes(weights),
-        ShownBytes(scratch), ShownBytes(least_kv),
-        weights + scratch < free ? "a smaller --kv-memory or --ctx"
-                                 : "a smaller quantization of it");
-  }
-  // Some memory is left to the driver and to other programs.
-  const uint64_t spare = (free - weights - scratch) / 10 * 9;
-  return shares_memory ? std::min(spare, std::max(free / 2, least_kv)) : spare;
-}
-
 StepCost::Options LoadedModel::cost() const {
   StepCost::Options cost = CostOfLayers(config_);
+  cost.device = runner_->profile();
+  cost.initial_macs_per_us = cost.device.macs_per_us;
   cost.unpacks_weights = gpu_ != nullptr || UnpacksWeights(config_, *weights_, *team_);
   return cost;
 }

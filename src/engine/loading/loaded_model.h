@@ -23,6 +23,7 @@
 #include "gguf/file.h"
 #include "gpu/device.h"
 #include "kv/kv_cache.h"
+#include "kv/sizing.h"
 #include "model/config/model_config.h"
 #include "model/cpu/runner.h"
 #include "model/gpu/weights.h"
@@ -38,9 +39,9 @@ struct EncoderOptions;
 
 struct LoadedModelOptions {
   int thread_count = 1;
-  std::shared_ptr<WorkerTeam> team;         // Another model's workers; null: thread_count new ones.
-  std::optional<gpu::DeviceKind> gpu;       // Compute there instead of on the CPU.
-  const gpu::Driver* gpu_driver = nullptr;  // For tests: it stands in for the machine's driver.
+  std::shared_ptr<WorkerTeam> team;     // Another model's workers; null: thread_count new ones.
+  std::optional<gpu::DeviceKind> gpu;   // Compute there instead of on the CPU.
+  std::shared_ptr<gpu::Device> device;  // That GPU, if it is open already.
   uint32_t block_tokens = 16;
   KvStrategy kv_strategy = KvStrategy::kPaged;
 
@@ -66,9 +67,11 @@ struct LoadedModelOptions {
   uint32_t scoring_rows = 0;  // The runner has so many more rows of logits than `limits`.
   // A draft model, for the memory plan. Its KV is not a part of `kv_bytes`.
   std::shared_ptr<const ModelConfig> draft;
+  std::shared_ptr<const Weights> draft_outline;
   // In place of that, a draft head. Its blocks are a part of `kv_bytes`, or else come on top of the
   // model's.
   std::shared_ptr<const DraftHeadFile> head;
+  bool checks_kernels = true;  // Those of a real GPU, against the CPU's bits.
   bool probes_weights = true;  // With one token, whose logits must be finite.
 
   WeightsLoadOptions loading;
@@ -93,7 +96,7 @@ class LoadedModel {
   }
   ~LoadedModel();
 
-  // Loads the draft model, which computes on this model's workers, on the CPU. Fails as Load does.
+  // Loads the draft model, which computes on this model's workers or GPU. Fails as Load does.
   // REQUIRES: CheckDraftContext has passed.
   Status LoadDraft(GgufFile gguf, const WeightsLoadOptions& loading);
   const WindowSizes* draft_windows() const {
@@ -127,12 +130,12 @@ class LoadedModel {
   // The model's own runner, if it computes on the CPU; otherwise null.
   CpuModelRunner* cpu_runner() { return dynamic_cast<CpuModelRunner*>(runner_.get()); }
   // Another runner for the same weights, with KV memory of its own: `block_counts` by KV group, for sequences
-  // whose ids are below `max_sequences`, and `state_count` as in KvMemory::Allocate. The model must outlive it.
+  // whose ids are below `max_sequences`, and `states`, where 0 means one for each sequence. The model must outlive it.
   StatusOr<std::unique_ptr<ModelRunner>> MakeRunner(const KvLayout& layout,
                                                     std::span<const uint32_t> block_counts,
                                                     uint32_t max_sequences,
                                                     const StepLimits& limits,
-                                                    uint32_t state_count = 0);
+                                                    StateCounts states = {});
   gpu::Device* gpu() const { return gpu_.get(); }  // Null: the CPU computes.
   KvCache& kv() { return *kv_; }
   // What computing with the model costs, for an engine.
@@ -160,9 +163,6 @@ class LoadedModel {
   // Computes one token and fails if a logit is not finite. No size or checksum shows such damage,
   // and the server would answer with garbage.
   Status RefuseWeightsOfNaN();
-  // The part of the GPU's memory that KV blocks may take. kResourceExhausted with the numbers if the weights do
-  // not fit, or leave no room for a sequence.
-  StatusOr<uint64_t> GpuMemoryForKv(const LoadedModelOptions& options, const KvLayout& layout);
 
   GgufFile file_;
   ModelConfig config_;
@@ -172,7 +172,7 @@ class LoadedModel {
   std::vector<AdapterWeights> adapters_;
   StatusOr<RelevanceHead> relevance_;
   StatusOr<DecisionHead> decisions_;
-  std::unique_ptr<gpu::Device> gpu_;
+  std::shared_ptr<gpu::Device> gpu_;
   GpuWeights gpu_weights_;
   std::unique_ptr<ModelRunner> runner_;  // Refers to weights_, team_ and gpu_.
   std::unique_ptr<KvCache> kv_;

@@ -42,6 +42,8 @@ void MeasureBuffers(const KvLayout& layout, MemoryNeeds& needs) {
 uint64_t DraftModelBytes(const GgufFile& file, const LoadedModelOptions& options) {
   const ModelConfig& config = *options.draft;
   const Weights weights = Weights::Outline(file, config);
+  if (options.gpu.has_value())
+    return weights.packed_bytes() + config.vocab_size * kVocabularyBytesPerToken;
   const WindowSizes windows(config, options.max_sequences);
   // LoadDraft reports an invalid layout.
   const uint64_t scratch_bytes =

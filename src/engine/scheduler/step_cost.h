@@ -31,6 +31,7 @@
 
 #include "base/clock.h"
 #include "engine/scheduler/lone_stream_cost.h"
+#include "model/device_profile.h"
 
 namespace kvasir {
 
@@ -45,7 +46,8 @@ class StepCost {
     double initial_macs_per_us = 5e4;
     double expert_macs = 0.0;   // The share of linear_macs in routed experts.
     double chosen_share = 1.0;  // The share of those experts that one row uses.
-    bool knows_rate = false;    // Otherwise initial_macs_per_us is a guess, and may be far off.
+    DeviceProfile device = {};
+    bool knows_rate = false;  // Otherwise initial_macs_per_us is a guess, and may be far off.
     bool unpacks_weights =
         true;  // False if the kernels of a short prefill step read them directly.
   };

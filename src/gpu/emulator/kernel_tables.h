@@ -8,10 +8,13 @@
 namespace kvasir::gpu::emulator {
 
 extern const Kernel kAttentionKernels[];
+extern const Kernel kExpertKernels[];
 extern const Kernel kProductKernels[];
+extern const Kernel kProgramKernels[];
 extern const Kernel kRowKernels[];
 
-inline constexpr const Kernel* kKernelTables[] = {kAttentionKernels, kProductKernels, kRowKernels};
+inline constexpr const Kernel* kKernelTables[] = {kAttentionKernels, kExpertKernels,
+                                                  kProductKernels, kProgramKernels, kRowKernels};
 
 }  // namespace kvasir::gpu::emulator
 

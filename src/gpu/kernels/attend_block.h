@@ -28,14 +28,14 @@ struct Seen {
 struct Query {
   uint32_t row;
   uint32_t head;
-  uint32_t position;
+  uint32_t position, end;
   uint32_t state;  // Its first one in this piece, counting the heads of all states.
   bool exists;     // Otherwise it repeats the block's last query, and writes nothing.
 
   __device__ Seen SeenIn(uint32_t chunk, uint32_t window) const {
     const auto base = static_cast<int32_t>(chunk * kChunkTokens);
     return {Larger(static_cast<int32_t>(FirstSeen(position, window)) - base, 0),
-            Smaller(static_cast<int32_t>(position + 1) - base, kChunkTokens)};
+            Smaller(static_cast<int32_t>(end) - base, kChunkTokens)};
   }
 };
 
@@ -67,8 +67,12 @@ class AttendBlock {
     const uint32_t own = index < query_count() ? index : query_count() - 1;
     const auto& member = ElementOf<TileMember>(p_.site.input, piece_.members, own / heads_);
     const uint32_t head = first_head_ + own % heads_;
-    return {member.row, head, member.position,
-            (member.first_state + piece_.state) * p_.site.heads + head, own == index};
+    return {member.row,
+            head,
+            member.position,
+            member.end,
+            (member.first_state + piece_.state) * p_.site.heads + head,
+            own == index};
   }
 
   // Where a query's state for this chunk goes.

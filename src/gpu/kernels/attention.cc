@@ -7,11 +7,9 @@
 namespace kvasir::gpu {
 namespace {
 
-__device__ float* OwnRoom(float* rooms) { return rooms + Warp() * kRoomFloats; }
-
 // Lets all lanes read the whole head in `room`.
 template <uint32_t kParts>
-__device__ void Share(Head<kParts>& head, float* room) {
+__device__ void Publish(Head<kParts>& head, float* room) {
   __syncwarp();
   head.ForOwn([&](const Four& x, uint32_t channel) { At<Four>(room + channel) = x; });
   __syncwarp();
@@ -20,8 +18,9 @@ __device__ void Share(Head<kParts>& head, float* room) {
 template <uint32_t kParts>
 __device__ void NormalizeHead(Head<kParts>& head, const float* weights, float epsilon,
                               float* room) {
-  Share(head, room);
+  Publish(head, room);
   const float factor = InverseRms(room, head.dim, epsilon);
+  if (weights == nullptr) return head.Scale(factor);
   head.ForOwn([&](Four& x, uint32_t channel) {
     const Four by = At<Four>(weights + channel);
 #pragma unroll
@@ -31,11 +30,11 @@ __device__ void NormalizeHead(Head<kParts>& head, const float* weights, float ep
 
 // As RotatePair of kernels/rows/row_ops.inl.
 template <uint32_t kParts>
-__device__ void Rotate(Head<kParts>& head, const PrepareHeadsParams& p, const float* angles,
+__device__ void Rotate(Head<kParts>& head, const PrepareHeadsParams& p, const StepRow& row,
                        float* room) {
   const uint32_t pairs = p.rope_dim / 2;
   const bool has_halves = p.pairing == RopePairing::kHalves;
-  if (has_halves) Share(head, room);
+  if (has_halves) Publish(head, room);
   head.ForParts([&](Four& x, uint32_t first) {
     const Four before = x;
 #pragma unroll
@@ -45,6 +44,11 @@ __device__ void Rotate(Head<kParts>& head, const PrepareHeadsParams& p, const fl
       const bool is_second = has_halves ? channel >= pairs : i % 2 != 0;
       const uint32_t pair = !has_halves ? channel / 2 : is_second ? channel - pairs : channel;
       const float other = has_halves ? room[is_second ? pair : pair + pairs] : before[i ^ 1];
+      const bool is_line = pair % 3 == 1 && pair / 3 < p.line_pairs;
+      const bool is_column = pair % 3 == 2 && pair / 3 < p.column_pairs;
+      const uint32_t position =
+          (is_line ? row.line - row.time : 0) + (is_column ? row.column - row.time : 0) + row.time;
+      const float* const angles = p.angles + size_t{position} * p.position_floats;
       const float turned = other * angles[pairs + pair];
       x[i] = fmaf(before[i], angles[pair], is_second ? turned : -turned);
     }
@@ -63,41 +67,42 @@ template <uint32_t kParts>
 __device__ void PrepareHeads(const PrepareHeadsParams& p) {
   StartNextKernel();
   const AttentionSite& site = p.site;
-  const uint32_t all_heads = site.heads + 2 * site.kv_heads,
-                 index = blockIdx.y * kRowWarps + Warp();
-  const StepRow& row = site.rows[blockIdx.x];
+  const uint32_t index = blockIdx.y * kRowWarps + Warp();
+  const uint32_t source = p.sources == nullptr ? blockIdx.x : p.sources[blockIdx.x];
+  if (index >= site.heads + 2 * p.kept_heads || source == kNoRow) return WaitForEarlierKernels();
+  const StepRow row = site.rows[source];
   const uint32_t position = row.position;
-  if (index >= all_heads || position == kNoPosition) return WaitForEarlierKernels();
+  if (position == kNoPosition) return WaitForEarlierKernels();
   const bool is_query = index < site.heads, is_value = index >= site.heads + site.kv_heads;
   const uint32_t own = is_query ? index : index - site.heads - (is_value ? site.kv_heads : 0);
   const float* const bias = is_query ? p.biases[0] : is_value ? p.biases[2] : p.biases[1];
   const float* const norm = is_query ? p.norms[0] : is_value ? nullptr : p.norms[1];
-  const float* const angles = p.angles + size_t{position} * p.position_floats;
+  const uint32_t column =
+      is_query ? own * p.query_stride : (is_value ? p.v_column : p.k_column) + own * site.head_dim;
   const KvType type = is_value ? site.kv.v_type : site.kv.k_type;
   KvPlace to = {nullptr, position % kUnitTokens, is_value};
   if (is_query) {
-    to.unit = site.queries + (size_t{blockIdx.x} * site.heads + own) * site.query_bytes();
+    to.unit = site.queries + (size_t{source} * site.heads + own) * site.query_bytes();
   } else if (!is_value && IsStaged(type)) {
     to.unit = StagedKeys(site, row.staged, own);
   } else {
-    to.unit = UnitIn(site.kv, BlockAt(site, row.tables[site.kv.group], position), own, position,
-                     is_value);
+    to.unit = UnitIn(site.kv, BlockAt(site, row.table, position), own, position, is_value);
   }
-  if (index == 0 && Lane() * 32 < p.rope_dim) PrefetchToL2(angles + Lane() * 32);
-  float* const room = OwnRoom(&At<float>(SharedMemory()));
+  if (index == 0 && Lane() * 32 < p.rope_dim)
+    PrefetchToL2(p.angles + size_t{row.time} * p.position_floats + Lane() * 32);
+  float* const room = &At<float>(SharedMemory()) + Warp() * HeadRoomFloats(128 * kParts);
   WaitForEarlierKernels();
 
   Head<kParts> head = {site.head_dim};
   head.ForOwn([&](Four& x, uint32_t channel) {
-    x = At<Four>(p.qkv + (size_t{blockIdx.x} * all_heads + index) * head.dim + channel);
-    if (bias == nullptr) return;
-    const Four added = At<Four>(bias + own * head.dim + channel);
-#pragma unroll
-    for (int i = 0; i < 4; ++i) x[i] += added[i];
+    x = At<Four>(p.products + size_t{blockIdx.x} * p.stride + column + channel);
+    if (bias != nullptr) x = x + At<Four>(bias + own * head.dim + channel);
   });
-  if (norm != nullptr) NormalizeHead(head, norm, p.epsilon, room);
-  if (!is_value) Rotate(head, p, angles, room);
-  if (is_query && p.factors != nullptr) head.Scale(p.factors[size_t{position} * p.position_floats]);
+  if (norm != nullptr || (is_value && p.normalizes_values))
+    NormalizeHead(head, norm, p.epsilon, room);
+  if (!is_value) Rotate(head, p, row, room);
+  if (is_query && p.factors != nullptr)
+    head.Scale(p.factors[size_t{row.growth} * p.position_floats]);
   if (is_value ? SpreadsV(type) : SpreadsK(type)) Spread(head, type);
   if (!is_query) return WriteKv(head, type, to, room);
   if (type == KvType::kR8) return WriteR8Query(head, to.unit, room);
@@ -113,7 +118,7 @@ __device__ void QuantizeKeys(const QuantizeKeysParams& p) {
   const auto& unit = ElementOf<CompleteUnit>(site.input, *p.units, blockIdx.x);
   WriteInt4Keys(
       StagedKeys(site, unit.staged, blockIdx.y), site.head_dim, channel,
-      UnitIn(site.kv, unit.blocks[site.kv.group], blockIdx.y, unit.unit * kUnitTokens, false));
+      UnitIn(site.kv, BlockAt(site, unit.table, unit.position), blockIdx.y, unit.position, false));
 }
 
 // Merges up to 32 states of one head, which lie `heads` apart. Their factors depend only on the
@@ -155,6 +160,18 @@ __device__ void MergeStates(const States& states, size_t first, uint32_t count, 
   });
 }
 
+template <uint32_t kParts>
+__device__ void ApplyGates(const CollectParams& p, uint32_t index, Head<kParts>& head) {
+  const size_t row = p.gates.sources == nullptr ? blockIdx.x : p.gates.sources[blockIdx.x];
+  const float* const gates = p.gates.first + row * p.gates.row_stride + index * p.gates.head_stride;
+  if (p.gates.is_one_for_head) return head.Scale(math::Logistic(*gates));
+  head.ForOwn([&](Four& x, uint32_t channel) {
+    const Four by = At<Four>(gates + channel);
+#pragma unroll
+    for (int i = 0; i < 4; ++i) x[i] = math::SigmoidGated(by[i], x[i]);
+  });
+}
+
 // The result of one head of a row with these states.
 template <uint32_t kParts>
 __device__ Head<kParts> ResultOf(const CollectParams& p, InputList states, uint32_t index) {
@@ -175,11 +192,14 @@ __device__ Head<kParts> ResultOf(const CollectParams& p, InputList states, uint3
       MergeStates(p.states, first + size_t{done} * heads, count, heads, merged, head);
     }
   }
+  const Blend sink = p.sinks == nullptr ? Blend{} : Merge(merged, {p.sinks[index], 1});
   head.ForOwn([&](Four& x, uint32_t) {
 #pragma unroll
-    for (int i = 0; i < 4; ++i) x[i] /= merged.sum;
+    for (int i = 0; i < 4; ++i)
+      x[i] = (p.sinks == nullptr ? x[i] : fmaf(0, sink.gain, x[i] * sink.keep)) / merged.sum;
   });
   if (SpreadsV(p.v_type)) Spread(head, p.v_type);
+  if (p.gates.first != nullptr) ApplyGates(p, index, head);
   return head;
 }
 
@@ -204,7 +224,7 @@ __device__ void Collect(const CollectParams& p) {
     const uint32_t column = span * kSpanColumns + Lane() * 8;
     WriteActivations(p.to, row, first / kSpanColumns + span,
                      column < columns ? At<Eight>(results + column) : Eight{},
-                     OwnRoom(results + most));
+                     results + most + Warp() * kRoomFloats);
   }
 }
 
@@ -220,11 +240,13 @@ using Int4Values = IntValues<KvType::kInt4>;
                 (shape).queries <= 2 ? 2 : 1, AttendByWarps<Keys, Values, shape>)
 
 KVASIR_BEGIN_KERNELS(kAttentionKernels)
-KVASIR_KERNEL(prepare_heads_128, PrepareHeadsParams, 32 * kRowWarps, 6, PrepareHeads<1>)
+KVASIR_KERNEL(prepare_heads_128, PrepareHeadsParams, 32 * kRowWarps, 5, PrepareHeads<1>)
 KVASIR_KERNEL(prepare_heads_256, PrepareHeadsParams, 32 * kRowWarps, 4, PrepareHeads<2>)
+KVASIR_KERNEL(prepare_heads_512, PrepareHeadsParams, 32 * kRowWarps, 2, PrepareHeads<4>)
 KVASIR_KERNEL(quantize_keys, QuantizeKeysParams, kMaxGpuHeadDim / 2, 1, QuantizeKeys)
-KVASIR_KERNEL(collect_128, CollectParams, 32 * kRowWarps, 4, Collect<1>)
+KVASIR_KERNEL(collect_128, CollectParams, 32 * kRowWarps, 3, Collect<1>)
 KVASIR_KERNEL(collect_256, CollectParams, 32 * kRowWarps, 3, Collect<2>)
+KVASIR_KERNEL(collect_512, CollectParams, 32 * kRowWarps, 2, Collect<4>)
 ATTEND(r8_r8_1, R8Keys, R8Values, kOneQuery)
 ATTEND(r8_r8_2, R8Keys, R8Values, kTwoQueries)
 KVASIR_KERNEL(attend_r8_r8_16, AttendParams, 128, 2, TensorAttention<false>::Run)

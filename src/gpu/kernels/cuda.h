@@ -66,6 +66,15 @@ struct alignas(sizeof(T) * kCount < 16 ? sizeof(T) * kCount : 16) Vector {
 
   __device__ T& operator[](int i) { return values[i]; }
   __device__ const T& operator[](int i) const { return values[i]; }
+  __device__ Vector operator+(Vector other) const {
+    for (int i = 0; i < kCount; ++i) other[i] = values[i] + other[i];
+    return other;
+  }
+  __device__ Vector operator*(T factor) const {
+    Vector product;
+    for (int i = 0; i < kCount; ++i) product[i] = values[i] * factor;
+    return product;
+  }
 };
 
 }  // namespace kvasir::gpu

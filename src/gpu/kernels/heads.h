@@ -57,12 +57,16 @@ __device__ inline void Spread(Head<kParts>& head, KvType type) {
   if (type != KvType::kR8 || head.dim % 128 != 0) return;
   head.ForParts([](Four& x, uint32_t) { LaneButterflies(x, 16, true); });
   head.Scale(kRootOfHalf);
-  if constexpr (kParts == 2) {
 #pragma unroll
-    for (int i = 0; i < 4; ++i) {
-      const float a = head.parts[0][i], b = head.parts[1][i];
-      head.parts[0][i] = (a + b) * kRootOfHalf;
-      head.parts[1][i] = (a - b) * kRootOfHalf;
+  for (uint32_t step = 1; step < kParts; step *= 2) {
+    if (head.dim % (256 * step) != 0) return;
+#pragma unroll
+    for (uint32_t n = 0; n < 4 * kParts; ++n) {
+      if ((n / 4 & step) != 0) continue;
+      float &a = head.parts[n / 4][n % 4], &b = head.parts[n / 4 + step][n % 4];
+      const float sum = a + b;
+      b = (a - b) * kRootOfHalf;
+      a = sum * kRootOfHalf;
     }
   }
 }
@@ -74,7 +78,7 @@ __device__ inline const T& ElementOf(const uint32_t* input, InputList list, uint
 }
 
 __device__ inline uint32_t BlockAt(const AttentionSite& site, uint32_t table, uint32_t position) {
-  return site.input[table + (position >> site.kv.block_shift)];
+  return site.input[table + site.kv.table_offset + (position >> site.kv.block_shift)];
 }
 
 // The K or the V unit that has a position, given its block.

@@ -71,21 +71,21 @@ class HopperProduct {
   static constexpr uint32_t kTiles = T.rows / 8;
 
   template <typename Visit>
-  __device__ static void ForEachPlace(const ProductParams& p, Visit visit) {
-    const uint32_t across = DivideUp(p.weights.panels, T.block_panels());
-    const uint32_t down = DivideUp(p.rows, T.rows);
-    for (uint32_t block = blockIdx.x; block < across * down; block += gridDim.x) {
-      visit(PlaceOfBlock(block, across, down));
+  __device__ static void ForEachShare(const ProductParams& p, Visit visit) {
+    const Shares<T.block_panels(), T.rows> shares(p);
+    for (uint32_t index = blockIdx.x; index < shares.count(); index += gridDim.x) {
+      const Share share = shares[index];
+      if (share.first_row < share.end_row) visit(share);
     }
   }
 
   __device__ void CopyWeights(const ProductParams& p) {
     uint32_t use = 0;
-    ForEachPlace(p, [&](BlockPlace place) {
+    ForEachShare(p, [&](const Share& share) {
       for (uint32_t i = 0; i < p.weights.slabs * kParts; ++i, ++use) {
         const uint32_t slot = use % T.weight_slots;
-        const Panel from = PanelOf<RotatedFormat>(p.weights, i / kParts,
-                                                  place.across * T.block_panels() + i % kParts * 4);
+        const Panel from =
+            PanelOf<RotatedFormat>(share.weights, i / kParts, share.first_panel + i % kParts * 4);
         CopyBarrier& full = weights_.Claim(use, sizeof(codes_[0]) + sizeof(scales_[0]));
         full.Copy(codes_[slot], from.codes, sizeof(codes_[0]));
         full.Copy(scales_[slot], from.scales, sizeof(scales_[0]));
@@ -96,10 +96,10 @@ class HopperProduct {
   __device__ void CopyRows(const ProductParams& p) {
     WaitForEarlierKernels();
     uint32_t use = 0;
-    ForEachPlace(p, [&](BlockPlace place) {
+    ForEachShare(p, [&](const Share& share) {
       for (uint32_t slab = 0; slab < p.weights.slabs; ++slab, ++use) {
         const uint32_t slot = use % T.row_slots;
-        const size_t tile = size_t{slab} * DivideUp(p.rows, 8) + place.down * kTiles;
+        const size_t tile = size_t{slab} * DivideUp(p.rows, 8) + share.first_row / 8;
         CopyBarrier& full = rows_.Claim(use, sizeof(row_codes_[0]) + sizeof(row_scales_[0]));
         full.Copy(row_codes_[slot], p.x.codes + tile * kTileBytes, sizeof(row_codes_[0]));
         full.Copy(row_scales_[slot], p.x.scales + tile * 32, sizeof(row_scales_[0]));
@@ -110,7 +110,7 @@ class HopperProduct {
   __device__ void Multiply(const ProductParams& p, uint32_t group) {
     WaitForEarlierKernels();
     uint32_t use = 0;
-    ForEachPlace(p, [&](BlockPlace place) {
+    ForEachShare(p, [&](const Share& share) {
       float2 sums[T.turns][kTiles][2] = {};
       for (uint32_t slab = 0; slab < p.weights.slabs; ++slab, ++use) {
         const uint32_t row_slot = rows_.WaitUntilFull(use);
@@ -132,8 +132,8 @@ class HopperProduct {
       }
 #pragma unroll
       for (uint32_t turn = 0; turn < T.turns; ++turn) {
-        StoreSums(p, place.across * T.block_panels() + turn * T.groups * 4 + Warp(),
-                  place.down * T.rows, sums[turn]);
+        StoreSums(p, share.first_panel + turn * T.groups * 4 + Warp(), share.first_row,
+                  share.end_row, sums[turn]);
       }
     });
   }

@@ -106,7 +106,7 @@ __device__ inline float InverseRms(const float* x, uint32_t count, float epsilon
   return 1.0f / sqrtf((even + odd) / static_cast<float>(count) + epsilon);
 }
 
-// With vectors of one float, the CPU's Exp, Logistic, Tanh and PowersOfTwo compile as they stand.
+// With vectors of one float, the CPU's arithmetic for single values compiles as it stands.
 #ifdef __CUDA__
 #pragma clang force_cuda_host_device begin
 #endif
@@ -141,7 +141,10 @@ inline V ScaleOrZero(Mask keep, V p, V shifted, V n) {
   return Select(keep, ScaleByPowerOf2(p, shifted, n), Zero());
 }
 
+// clang-format off
 #include "kernels/simd/vec16_math.inl"
+#include "kernels/simd/vec16_layers.inl"
+// clang-format on
 
 }  // namespace math
 #ifdef __CUDA__

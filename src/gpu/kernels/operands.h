@@ -34,24 +34,58 @@ __device__ inline Panel PanelOf(const Matrix& matrix, uint32_t slab, uint32_t pa
           matrix.scales + index * Format::kShape.scale_bytes};
 }
 
-// Which outputs and rows a thread block computes, counted in blocks.
-struct BlockPlace {
-  uint32_t across, down;
+// A thread block's part of a product.
+struct Share {
+  Matrix weights;
+  uint32_t first_panel;
+  uint32_t first_row, end_row;  // It may have no rows.
 };
-// Blocks that run at the same time share weights and rows, so that both stay in the L2 cache.
-__device__ inline BlockPlace PlaceOfBlock(uint32_t block, uint32_t blocks_across,
-                                          uint32_t blocks_down) {
-  constexpr uint32_t kBand = 16;
-  const uint32_t first = block / (kBand * blocks_across) * kBand;
-  const uint32_t height = blocks_down - first < kBand ? blocks_down - first : kBand;
-  const uint32_t in_band = block - first * blocks_across;
-  return {in_band / height, first + in_band % height};
-}
+
+// Divides a product into shares of kPanels by kRows.
+template <uint32_t kPanels, uint32_t kRows>
+class Shares {
+ public:
+  // With experts, this waits for the kernel that has listed their groups.
+  __device__ explicit Shares(const ProductParams& p)
+      : p_(p),
+        across_(DivideUp(p.weights.panels, kPanels)),
+        down_(DivideUp(p.groups.list == nullptr ? p.rows : p.groups.max_rows, kRows)),
+        count_(across_ * down_) {
+    if (p.groups.list == nullptr) return;
+    WaitForEarlierKernels();
+    count_ *= *p.groups.count;
+  }
+
+  __device__ uint32_t count() const { return count_; }
+
+  // Blocks that run at the same time share weights and rows, so that both stay in the L2 cache.
+  __device__ Share operator[](uint32_t index) const {
+    constexpr uint32_t kBand = 16;
+    ExpertGroup group = {0, 0, p_.rows};
+    if (p_.groups.list != nullptr) {
+      group = p_.groups.list[index / (across_ * down_)];
+      index %= across_ * down_;
+    }
+    const uint32_t first = index / (kBand * across_) * kBand;
+    const uint32_t height = down_ - first < kBand ? down_ - first : kBand;
+    const uint32_t in_band = index - first * across_;
+    Share share = {p_.weights, in_band / height * kPanels,
+                   group.begin + (first + in_band % height) * kRows, group.end};
+    share.weights.codes += group.expert * p_.weights.expert_bytes;
+    share.weights.scales += group.expert * p_.weights.expert_bytes;
+    return share;
+  }
+
+ private:
+  const ProductParams& p_;
+  const uint32_t across_, down_;
+  uint32_t count_;
+};
 
 // Stores a lane's sums for one panel and kTiles tiles.
 template <int kTiles, int kLaneRows>
 __device__ inline void StoreSums(const ProductParams& p, uint32_t panel, uint32_t first_row,
-                                 const float2 (&sums)[kTiles][kLaneRows]) {
+                                 uint32_t end_row, const float2 (&sums)[kTiles][kLaneRows]) {
   if (panel >= p.weights.panels) return;
   const uint32_t own_row = first_row + Lane() % 4 * kLaneRows;
   float* const out =
@@ -59,7 +93,7 @@ __device__ inline void StoreSums(const ProductParams& p, uint32_t panel, uint32_
 #pragma unroll
   for (int i = 0; i < kTiles * kLaneRows; ++i) {
     const uint32_t row = i / kLaneRows * 4 * kLaneRows + i % kLaneRows;
-    if (own_row + row < p.rows) {
+    if (own_row + row < end_row) {
       At<float2>(out + row * p.out_stride) = sums[i / kLaneRows][i % kLaneRows];
     }
   }

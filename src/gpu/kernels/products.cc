@@ -24,10 +24,11 @@ __device__ void Repack(const RepackParams& p) {
 
 template <typename Format>
 __device__ void Embed(const EmbedParams& p) {
+  // This is the first kernel behind the one that updates the block tables, which others read early.
+  WaitForEarlierKernels();
   StartNextKernel();
   const uint32_t token = p.tokens[blockIdx.x * p.token_stride];
   float* const x = p.x + size_t{blockIdx.x} * p.table.columns;
-  WaitForEarlierKernels();
   Format::Unpack(PanelOf<Format>(p.table, blockIdx.y, token / kPanelOutputs), p.table.columns,
                  blockIdx.y, token % kPanelOutputs, [&](uint32_t column, float value) {
                    if (column < p.table.columns) x[column] = value * p.scale;
@@ -42,8 +43,10 @@ class Product {
   __device__ static void Run(const ProductParams& p) {
     static_assert(T.slots * sizeof(Slot) == T.shared_bytes(kShape));
     StartNextKernel();
-    Product product(p);
-    product.Multiply();
+    const Shares<T.block_panels(), T.block_tiles() * kShape.tile_rows> shares(p);
+    if (blockIdx.x >= shares.count()) return;
+    const Share share = shares[blockIdx.x];
+    if (share.first_row < share.end_row) Product(p, share).Multiply();
   }
 
  private:
@@ -62,13 +65,8 @@ class Product {
     __device__ uint8_t* row_scales() { return row_codes() + kRowCodeBytes; }
   };
 
-  __device__ explicit Product(const ProductParams& p)
-      : p_(p), tiles_(DivideUp(p.rows, kShape.tile_rows)) {
-    const BlockPlace place = PlaceOfBlock(blockIdx.x, DivideUp(p.weights.panels, T.block_panels()),
-                                          DivideUp(tiles_, T.block_tiles()));
-    first_panel_ = place.across * T.block_panels();
-    first_tile_ = place.down * T.block_tiles();
-  }
+  __device__ Product(const ProductParams& p, const Share& share)
+      : p_(p), share_(share), tiles_(DivideUp(p.rows, kShape.tile_rows)) {}
 
   __device__ static Slot& SlotOf(uint32_t slab) {
     return At<Slot>(SharedMemory(), slab % T.slots * sizeof(Slot));
@@ -86,17 +84,17 @@ class Product {
 
   __device__ void CopyWeights(uint32_t slab) const {
     if (slab >= p_.weights.slabs) return;
-    const Panel from = PanelOf<Format>(p_.weights, slab, first_panel_);
+    const Panel from = PanelOf<Format>(share_.weights, slab, share_.first_panel);
     Copy<kCodeBytes>(SlotOf(slab).codes(), from.codes);
     Copy<kScaleBytes>(SlotOf(slab).scales(), from.scales);
   }
 
   __device__ void CopyRows(uint32_t slab) const {
     if (slab >= p_.weights.slabs) return;
-    const size_t tile = size_t{slab} * tiles_ + first_tile_;
+    const size_t tile = size_t{slab} * tiles_ + share_.first_row / kShape.tile_rows;
     // In a single tile, a thread copies the same row of each piece. Most of them may not exist.
     const uint32_t own_row = kShape.tile_rows == 8 ? Lane() % 8 : Lane() / 4 % 4;
-    if (T.block_tiles() > 1 || own_row < p_.rows) {
+    if (T.block_tiles() > 1 || share_.first_row + own_row < share_.end_row) {
       Copy<kRowCodeBytes>(SlotOf(slab).row_codes(), p_.x.codes + tile * kTileBytes);
     }
     Copy<kRowScaleBytes>(SlotOf(slab).row_scales(), p_.x.scales + tile * kShape.tile_scale_bytes);
@@ -104,7 +102,7 @@ class Product {
 
   __device__ void Prefetch() const {
     for (uint32_t slab = T.slots - 1; slab < p_.prefetched_slabs; ++slab) {
-      const Panel from = PanelOf<Format>(p_.weights, slab, first_panel_);
+      const Panel from = PanelOf<Format>(share_.weights, slab, share_.first_panel);
       for (uint32_t at = threadIdx.x * 128; at < kCodeBytes + kScaleBytes;
            at += T.threads() * 128) {
         PrefetchToL2(at < kCodeBytes ? from.codes + at : from.scales + (at - kCodeBytes));
@@ -139,13 +137,14 @@ class Product {
     }
 #pragma unroll
     for (uint32_t i = 0; i < T.panels; ++i) {
-      StoreSums(p_, first_panel_ + panel + i, (first_tile_ + tile) * kShape.tile_rows, sums[i]);
+      StoreSums(p_, share_.first_panel + panel + i, share_.first_row + tile * kShape.tile_rows,
+                share_.end_row, sums[i]);
     }
   }
 
   const ProductParams& p_;
+  const Share& share_;
   const uint32_t tiles_;
-  uint32_t first_panel_, first_tile_;
 };
 
 __device__ void MeasureReads(const MeasureParams& p) {

@@ -14,10 +14,11 @@ __device__ void ForOwnSpans(uint32_t columns, Visit visit) {
 }
 
 // InverseRms of a row that the block's threads have just written to shared memory.
-__device__ float SharedInverseRms(const float* row, const NormalizeParams& p, float* result) {
+__device__ float SharedInverseRms(const float* row, uint32_t columns, float epsilon,
+                                  float* result) {
   __syncthreads();
   if (Warp() == 0) {
-    const float factor = InverseRms(row, p.to.columns, p.epsilon);
+    const float factor = InverseRms(row, columns, epsilon);
     if (Lane() == 0) *result = factor;
   }
   __syncthreads();
@@ -30,62 +31,87 @@ __device__ Eight Normalized(Eight x, float factor, const Eight& weights) {
   return x;
 }
 
-__device__ void Normalize(const NormalizeParams& p) {
-  StartNextKernel();
+// Leaves the sum of a row in `row`, which is shared memory.
+__device__ void AddBranch(const NormalizeParams& p, uint32_t source, float* row, float* result) {
+  const Branch& branch = p.branch;
   const uint32_t columns = p.to.columns;
-  const size_t first = size_t{blockIdx.x} * columns;
-  const float* const x =
-      p.x + (p.sources == nullptr ? first : size_t{p.sources[blockIdx.x]} * columns);
-  float* const row = &At<float>(SharedMemory());
-  float* const rooms = row + columns;
-  float* const result = rooms + WarpCount() * kRoomFloats;
-  if (blockIdx.x == 0 && threadIdx.x * 32 < columns) PrefetchToL2(p.norm + threadIdx.x * 32);
-  WaitForEarlierKernels();
-
-  float branch_factor = 0;
-  if (p.branch_norm != nullptr) {
+  const auto own_branch = [&](uint32_t column) {
+    const Eight product = At<Eight>(
+        branch.rows + size_t{branch.is_gathered ? source : blockIdx.x} * columns + column);
+    return branch.bias == nullptr ? product : product + At<Eight>(branch.bias + column);
+  };
+  float factor = 0;
+  if (branch.norm != nullptr) {
     ForOwnSpans(columns, [&](uint32_t, uint32_t column) {
-      if (column < columns) At<Eight>(row + column) = At<Eight>(p.branch + first + column);
+      if (column < columns) At<Eight>(row + column) = own_branch(column);
     });
-    branch_factor = SharedInverseRms(row, p, result);
+    factor = SharedInverseRms(row, columns, branch.epsilon, result);
   }
   ForOwnSpans(columns, [&](uint32_t, uint32_t column) {
     if (column >= columns) return;
-    Eight sum = At<Eight>(x + column);
-    if (p.branch != nullptr) {
-      Eight branch = At<Eight>(p.branch + first + column);
-      if (p.branch_norm != nullptr) {
-        branch = Normalized(branch, branch_factor, At<Eight>(p.branch_norm + column));
-      }
-#pragma unroll
-      for (int i = 0; i < 8; ++i) sum[i] += branch[i] * p.branch_scale;
-      At<Eight>(p.sum + first + column) = sum;
+    Eight sum = At<Eight>(p.x + size_t{source} * columns + column);
+    if (branch.rows != nullptr) {
+      Eight added = own_branch(column);
+      if (branch.norm != nullptr)
+        added = Normalized(added, factor, At<Eight>(branch.norm + column));
+      sum = sum + added * branch.scale;
+      if (branch.late_bias != nullptr) sum = sum + At<Eight>(branch.late_bias + column);
+      if (branch.sum_scale != nullptr) sum = sum * *branch.sum_scale;
+      At<Eight>(p.sum + size_t{blockIdx.x} * columns + column) = sum;
     }
     At<Eight>(row + column) = sum;
   });
-  const float factor = SharedInverseRms(row, p, result);
+}
+
+__device__ void Normalize(const NormalizeParams& p) {
+  StartNextKernel();
+  const uint32_t columns = p.to.columns;
+  float* const row = &At<float>(SharedMemory());
+  float* const rooms = row + columns;
+  float* const result = rooms + WarpCount() * kRoomFloats;
+  if (p.norm != nullptr && blockIdx.x == 0 && threadIdx.x * 32 < columns)
+    PrefetchToL2(p.norm + threadIdx.x * 32);
+  WaitForEarlierKernels();
+  const uint32_t source = p.sources == nullptr ? blockIdx.x : p.sources[blockIdx.x];
+  if (source == kNoRow) return;
+  AddBranch(p, source, row, result);
+  const float factor = p.norm == nullptr ? 1 : SharedInverseRms(row, columns, p.epsilon, result);
   ForOwnSpans(columns, [&](uint32_t span, uint32_t column) {
     Eight normed = {};
     if (column < columns) {
-      normed = Normalized(At<Eight>(row + column), factor, At<Eight>(p.norm + column));
-      if (p.hidden != nullptr) At<Eight>(p.hidden + first + column) = normed;
-#pragma unroll
-      for (int i = 0; i < 8; ++i) normed[i] *= p.scale;
+      normed = At<Eight>(row + column);
+      if (p.norm != nullptr) normed = Normalized(normed, factor, At<Eight>(p.norm + column));
+      if (p.hidden != nullptr) At<Eight>(p.hidden + size_t{blockIdx.x} * columns + column) = normed;
+      normed = normed * p.scale;
     }
     WriteActivations(p.to, blockIdx.x, span, normed, rooms + Warp() * kRoomFloats);
   });
 }
 
-__device__ float Gated(Activation activation, float gate, float up) {
-  float inner = gate;
-  if (activation == Activation::kGeluTanh) {
-    inner = gate * fmaf(gate * gate, 0.0713548162726f, 1.59576912161f);
-  } else if (activation == Activation::kClampedSilu) {
-    gate = math::Min(7.0f, gate);
-    inner = gate * 1.702f;
-    up = math::Max(-7.0f, math::Min(7.0f, up)) + 1.0f;
+__device__ float Capped(float x, float cap) { return cap * math::Tanh(x * (1.0f / cap)); }
+
+__device__ Eight Activated(const ActivateParams& p, Eight gates, const Eight& ups) {
+  const auto apply = [&](auto gated) {
+#pragma unroll
+    for (int i = 0; i < 8; ++i) gates[i] = gated(gates[i], ups[i]);
+    return gates;
+  };
+  if (p.gate_cap != 0) {
+    return apply([&](float g, float u) {
+      return Capped(g, p.gate_cap) * math::SigmoidGated(g, Capped(u, p.up_cap));
+    });
   }
-  return gate * math::Logistic(inner) * up;
+  switch (p.activation) {
+    case Activation::kSilu:
+      return apply(math::SiluGated);
+    case Activation::kGeluTanh:
+      return apply(math::GeluGated);
+    case Activation::kClampedSilu:
+      return apply(math::ClampedSiluGated);
+    case Activation::kSquaredRelu:
+      break;
+  }
+  return apply([](float, float u) { return math::SquaredRelu(u); });
 }
 
 __device__ void Activate(const ActivateParams& p) {
@@ -94,19 +120,28 @@ __device__ void Activate(const ActivateParams& p) {
   const uint32_t item = blockIdx.x * kRowWarps + Warp(), columns = p.to.columns;
   const uint32_t row = item % p.to.rows, span = item / p.to.rows;
   WaitForEarlierKernels();
-  if (span * kSpanColumns >= columns) return;
-  const float* const gates = p.gate_up + size_t{row} * 2 * columns;
+  const uint32_t up_row = p.up_rows == nullptr ? row : p.up_rows[row];
+  const uint32_t expert = p.experts == nullptr ? 0 : p.experts[row];
+  if (span * kSpanColumns >= columns || up_row == kNoRow || expert == kNoRow) return;
   const uint32_t column = span * kSpanColumns + Lane() * 8;
+  const auto adjusted = [&](Eight product, const float* biases) {
+    if (p.scales != nullptr) product = product * p.scales[expert];
+    return biases == nullptr ? product
+                             : product + At<Eight>(biases + size_t{expert} * columns + column);
+  };
   Eight x = {};
   if (column < columns) {
-    const Eight gate = At<Eight>(gates + column), up = At<Eight>(gates + columns + column);
-    const auto apply = [&](Activation activation) {
-#pragma unroll
-      for (int i = 0; i < 8; ++i) x[i] = Gated(activation, gate[i], up[i]);
-    };
-    p.activation == Activation::kSilu ? apply(Activation::kSilu) : apply(p.activation);
+    const Eight gates = At<Eight>(p.gates + size_t{row} * p.gate_stride + column);
+    const Eight ups = At<Eight>(p.ups + size_t{up_row} * p.up_stride + column);
+    x = Activated(p, adjusted(gates, p.gate_biases), adjusted(ups, p.up_biases));
   }
   WriteActivations(p.to, row, span, x, &At<float>(SharedMemory()) + Warp() * kRoomFloats);
+}
+
+__device__ void PatchInput(const PatchParams& p) {
+  WaitForEarlierKernels();
+  const WordRun run = p.runs[blockIdx.x];
+  for (uint32_t i = Lane(); i < run.count; i += 32) p.input[run.to + i] = p.input[run.from + i];
 }
 
 // A lane's share of a block of logits is kLaneLogits values, 32 apart.
@@ -134,7 +169,7 @@ __device__ void FinishLogits(const LogitsParams& p) {
   for (uint32_t i = 0; i < kLaneLogits; ++i) {
     if (first + 32 * i >= p.vocab) break;
     if (p.cap > 0) {
-      logits[i] = p.cap * math::Tanh(logits[i] * (1.0f / p.cap));
+      logits[i] = Capped(logits[i], p.cap);
       p.logits[size_t{blockIdx.x} * p.stride + first + 32 * i] = logits[i];
     }
     largest = fmaxf(largest, logits[i]);
@@ -199,8 +234,9 @@ __device__ void FindLargest(const LargestParams& p) {
 }  // namespace
 
 KVASIR_BEGIN_KERNELS(kRowKernels)
-KVASIR_KERNEL(normalize, NormalizeParams, 32 * NormalizeParams::kMaxWarps, 3, Normalize)
-KVASIR_KERNEL(activate, ActivateParams, 32 * kRowWarps, 6, Activate)
+KVASIR_KERNEL(normalize, NormalizeParams, 32 * NormalizeParams::kMaxWarps, 2, Normalize)
+KVASIR_KERNEL(activate, ActivateParams, 32 * kRowWarps, 5, Activate)
+KVASIR_KERNEL(patch_input, PatchParams, 32, 1, PatchInput)
 KVASIR_KERNEL(finish_logits, LogitsParams, 32 * kRowWarps, 4, FinishLogits)
 KVASIR_KERNEL(find_largest, LargestParams, 32 * kRowWarps, 4, FindLargest)
 KVASIR_END_KERNELS

@@ -46,7 +46,7 @@ __device__ inline void WriteBytes(uint32_t codes, uint32_t channel, uint32_t val
 // --- r8 ---
 
 // The scale of a head's codes, which is NaN if the head is not finite. A group of 16 codes may have
-// the norm `max_norm`, and two neighbours the sum `max_pair`. `room` has kRoomFloats.
+// the norm `max_norm`, and two neighbours the sum `max_pair`. `room` has HeadRoomFloats.
 template <uint32_t kParts>
 __device__ inline float R8Scale(Head<kParts>& head, float max_norm, float max_pair, float* room) {
   float channel = 0, pair = 0;  // Both are squares.
@@ -60,18 +60,23 @@ __device__ inline float R8Scale(Head<kParts>& head, float max_norm, float max_pa
     }
   });
   __syncwarp();
-  float group = 0;  // Four lanes have a span of 32 channels.
-  if (Lane() / 4 * 32 < head.dim) {
+  float group = 0, total = 0;
 #pragma unroll
-    for (uint32_t i = 0; i < 32; i += 4) {
-      const float x = room[Lane() / 4 * 36 + i + Lane() % 4];
-      group += x * x;
+  for (uint32_t pass = 0; pass < 128 * kParts; pass += 256) {
+    float own = 0;  // Four lanes have a span of 32 channels.
+    if (pass + Lane() / 4 * 32 < head.dim) {
+#pragma unroll
+      for (uint32_t i = 0; i < 32; i += 4) {
+        const float x = room[(pass / 32 + Lane() / 4) * 36 + i + Lane() % 4];
+        own += x * x;
+      }
     }
+    own += Across(own, 1);
+    for (uint32_t first = 0; first < 256 && pass + first < head.dim; first += 32) {
+      total += FromLane(own, first / 8 + Lane() % 4);
+    }
+    group = fmaxf(group, own);
   }
-  group += Across(group, 1);
-  float total = 0;
-  for (uint32_t first = 0; first < head.dim; first += 32)
-    total += FromLane(group, first / 8 + Lane() % 4);
   const bool is_finite = IsFinite(total + Across(total, 2));
   // Three lanes share the slow roots and divisions.
   channel = MaxOfLanes<16>(channel);

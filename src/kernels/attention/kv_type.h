@@ -16,7 +16,7 @@ inline constexpr KvType kMixableKvTypes[] = {KvType::kF16, KvType::kInt8, KvType
 inline constexpr uint32_t kUnitTokens = 16;
 inline constexpr uint32_t kChunkTokens = 256;  // Attention works on chunks at absolute positions.
 inline constexpr uint32_t kMaxHeadDim = 576;
-inline constexpr uint32_t kMaxGpuHeadDim = 256;
+inline constexpr uint32_t kMaxGpuHeadDim = 512;
 inline constexpr uint32_t kScaleGroup = 64;  // Channels that share a token's scale.
 
 inline constexpr uint32_t ScaleGroups(uint32_t head_dim) {

@@ -1,6 +1,8 @@
 // The recurrent kernels over V, the same source for every instruction set. Included inside an
 // anonymous namespace, after vec16_math.inl; ends with the table's initialiser.
 
+#include "kernels/simd/vec16_layers.inl"
+
 constexpr size_t kLanes = 16;
 
 // Calls op(offset, lanes) for each vector of a row; the last may have fewer than 16 lanes.
@@ -18,7 +20,7 @@ void ConvolveRow(const float* const* inputs, size_t taps, const float* weights, 
     for (size_t t = 0; t < taps; ++t) {
       if (inputs[t] != nullptr) sum = Fma(Load(weights + t * count + c), Load(inputs[t] + c), sum);
     }
-    Store(out + c, silu ? Mul(sum, Logistic(sum)) : sum);
+    Store(out + c, silu ? Silu(sum) : sum);
   }
 }
 
@@ -35,24 +37,12 @@ void ScaleRowToLength(float* x, float length, float eps, size_t count) {
   for (size_t i = 0; i < count; i += kLanes) Store(x + i, Mul(Load(x + i), factor));
 }
 
-// ln(1 + e^x) = max(x, 0) + 2 artanh(s), with s = e / (2 + e) and e = e^-|x|. Since s <= 1/3, the
-// first term of the series that is left out is below 2e-9 of the sum.
-inline V Softplus(V x) {
-  const V e = Exp(NegAbs(x));
-  const V s = Div(e, Add(Set1(2.0f), e));
-  const V z = Mul(s, s);
-  V series = Set1(2.0f / 15.0f);
-  for (int n = 13; n > 0; n -= 2) series = Fma(series, z, Set1(2.0f / static_cast<float>(n)));
-  return Fma(series, s, Max(Zero(), x));
-}
-
 void DecaysOfHeads(float* steps, const float* bias, const float* rates, float* decays,
                    size_t count) {
   ForEachVector(count, [&](size_t i, int n) {
     const V step = Softplus(Add(LoadFirst(steps + i, n), LoadFirst(bias + i, n)));
-    const V exponent = Mul(LoadFirst(rates + i, n), step);
     StoreFirst(steps + i, n, step);
-    StoreFirst(decays + i, n, Select(Less(exponent, Set1(-40.0f)), Zero(), Exp(exponent)));
+    StoreFirst(decays + i, n, DecayOf(LoadFirst(rates + i, n), step));
   });
 }
 
@@ -60,9 +50,6 @@ void StrengthsOfHeads(float* x, size_t count) {
   ForEachVector(count,
                 [&](size_t i, int n) { StoreFirst(x + i, n, Logistic(LoadFirst(x + i, n))); });
 }
-
-// What one token makes of 16 cells of a row. Replaying and advancing must round alike.
-inline V Updated(V cells, V decay, V key, V update) { return Fma(key, update, Mul(cells, decay)); }
 
 // Prefetches `count` floats from base + offset on, which may lie beyond the array.
 inline void FetchAhead(const float* base, size_t offset, size_t count) {
@@ -167,10 +154,7 @@ void AdvanceAny(UpdateRule rule, StateStrip strip, StripUpdates updates, StripIn
 }
 
 void SettleCells(float* cells, size_t count) {
-  for (size_t i = 0; i < count; i += kLanes) {
-    const V x = Load(cells + i);
-    Store(cells + i, Select(Less(Set1(-0x1p-64f), NegAbs(x)), Zero(), x));
-  }
+  for (size_t i = 0; i < count; i += kLanes) Store(cells + i, Settled(Load(cells + i)));
 }
 
 constexpr RecurrentTable kTable = {

@@ -1,6 +1,8 @@
 // The row operations over V, the same source for every instruction set. Included inside an
 // anonymous namespace, after vec16_math.inl; ends with the table's initialiser.
 
+#include "kernels/simd/vec16_layers.inl"
+
 constexpr size_t kLanes = 16;
 
 // Calls op(offset, lanes) for each vector of a row; the last may have fewer than 16 lanes.
@@ -53,7 +55,7 @@ void RmsNormRow(const float* x, const float* weight, float eps, float* out, size
 }
 
 void SigmoidGateRow(float* x, const float* gate, size_t count) {
-  Map2(x, gate, x, count, [](V v, V g) { return Mul(v, Logistic(g)); });
+  Map2(x, gate, x, count, [](V v, V g) { return SigmoidGated(g, v); });
 }
 
 // (a, b) becomes (a cos - b sin, b cos + a sin); the product with the sine is rounded first.
@@ -88,31 +90,19 @@ void RopeHalvesHead(float* head, const float* cosine, const float* sine, size_t 
 }
 
 void SiluGateRow(const float* gate, const float* up, float* out, size_t count) {
-  Map2(gate, up, out, count, [](V g, V u) { return Mul(Mul(g, Logistic(g)), u); });
-}
-
-// 0.5 g (1 + tanh(t)) = g / (1 + e^-2t): no tanh, so nothing cancels for small or negative g.
-// 2t = g (a + b g^2) with a = 2 sqrt(2/pi), b = 0.044715 a.
-inline V GeluTanh(V g) {
-  const V inner = Fma(Mul(g, g), Set1(0.0713548162726f), Set1(1.59576912161f));
-  return Mul(g, Logistic(Mul(g, inner)));
+  Map2(gate, up, out, count, [](V g, V u) { return SiluGated(g, u); });
 }
 
 void GeluGateRow(const float* gate, const float* up, float* out, size_t count) {
-  Map2(gate, up, out, count, [](V g, V u) { return Mul(GeluTanh(g), u); });
+  Map2(gate, up, out, count, [](V g, V u) { return GeluGated(g, u); });
 }
 
-// Min and Max return their second argument if that is NaN.
 void ClampedSiluGateRow(const float* gate, const float* up, float* out, size_t count) {
-  Map2(gate, up, out, count, [](V g, V u) {
-    g = Min(Set1(7.0f), g);
-    u = Max(Set1(-7.0f), Min(Set1(7.0f), u));
-    return Mul(Mul(g, Logistic(Mul(g, Set1(1.702f)))), Add(u, Set1(1.0f)));
-  });
+  Map2(gate, up, out, count, [](V g, V u) { return ClampedSiluGated(g, u); });
 }
 
 void SquaredReluRow(const float* /*gate*/, const float* up, float* out, size_t count) {
-  Map2(up, up, out, count, [](V u, V) { return Mul(Max(Zero(), u), Max(Zero(), u)); });
+  Map2(up, up, out, count, [](V u, V) { return SquaredRelu(u); });
 }
 
 void ScaleRow(float* x, float factor, size_t count) {
@@ -202,7 +192,7 @@ void GeluRow(float* x, size_t count) {
 }
 
 void SiluRow(float* x, size_t count) {
-  Map2(x, x, x, count, [](V v, V) { return Mul(v, Logistic(v)); });
+  Map2(x, x, x, count, [](V v, V) { return Silu(v); });
 }
 
 void MultiplyRow(float* x, const float* y, size_t count) {

@@ -21,12 +21,12 @@ void Blend::Append(std::span<const float> by_channel, uint32_t taps, uint32_t gr
 
 void Blend::Apply(const StateStaging& states, const BoundPart& part, const CpuStep::RowPlace& at,
                   size_t first, std::span<const float> token_taps, std::span<float> out) const {
-  const StateStaging::Place& place = states.PlaceOf(part);
+  const StateSite& place = states.SiteOf(part);
   const uint32_t taps = place.shape.taps;
   const uint32_t seen = std::min(taps, at.position + 1);
   std::array<const float*, kMaxTaps> inputs{};
   for (uint32_t back = 0; back < seen; ++back) {
-    inputs[taps - 1 - back] = states.InputAt(place, at.sequence, at.position - back) + first;
+    inputs[taps - 1 - back] = StateStaging::InputAt(place, at.sequence, at.position - back) + first;
   }
   Convolve(std::span(inputs).first(taps),
            std::span(weights_).subspan(first * taps, out.size() * taps), {}, /*silu=*/false, out);

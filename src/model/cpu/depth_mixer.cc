@@ -65,7 +65,7 @@ void CpuDepthMixer::Run(int worker, const DepthMixer& mixer, const BoundPart& pa
     if (mixer.is_first()) {
       std::ranges::copy(sum_[row], inputs_[input].mixture[row].begin());
     } else {
-      states_.Keep(worker, states_.PlaceOf(part), row, {input, input + 1, mixer.input_count()});
+      states_.Keep(worker, states_.SiteOf(part), row, {input, input + 1, mixer.input_count()});
       MixInput(site, row, input);
     }
     if (mixer.messages.empty()) NormalizeInput(site, row, input);

@@ -6,6 +6,7 @@
 #include <variant>
 
 #include "kernels/rows/row_ops.h"
+#include "model/cpu/row_ops.h"
 
 namespace kvasir {
 namespace {
@@ -134,7 +135,7 @@ void CpuExperts::Run(int worker, const Experts& experts, const BoundPart& part,
   }
   if (rotated_inputs_) RotateActivated(job);
   Down(job);
-  if (experts.beside_dense) JoinBranches(job);
+  if (experts.beside_dense) AddBranches(job);
 }
 
 Activations CpuExperts::NormalizeForRouted(int worker, const BoundPart& part) {
@@ -406,15 +407,16 @@ void CpuExperts::AddProducts(const Job& job, uint32_t first_col, uint32_t cols, 
   }
 }
 
-void CpuExperts::JoinBranches(const Job& job) {
+void CpuExperts::AddBranches(const Job& job) {
+  const auto normalized = [&](float* rows, uint32_t role) {
+    return NormalizeInPlace{rows, d_model_, d_model_, job.part.vector(role).data(), norm_eps_};
+  };
+  const JoinBranches join = {normalized(routed_result_, Experts::kRoutedPostNorm),
+                             normalized(dense_result_, Experts::kDensePostNorm)};
   step_.ShareRows(job.worker, StepPhase::kDown, step_.rows(), [&](uint32_t begin, uint32_t end) {
     for (uint32_t row = begin; row < end; ++row) {
-      const std::span<float> routed(RowOf(routed_result_, row, d_model_), d_model_);
-      const std::span<float> dense(RowOf(dense_result_, row, d_model_), d_model_);
-      RmsNorm(routed, job.part.vector(Experts::kRoutedPostNorm), norm_eps_, routed);
-      RmsNorm(dense, job.part.vector(Experts::kDensePostNorm), norm_eps_, dense);
-      Add(routed, dense);
-      stream_.Join(row, 0, routed);
+      join.Run(CpuRowOps{step_.moved(job.worker)}, row, {0, d_model_});
+      stream_.Join(row, 0, {RowOf(routed_result_, row, d_model_), d_model_});
     }
   });
 }

@@ -110,7 +110,7 @@ class CpuExperts {
   template <typename ProductOf>
   void AddProducts(const Job& job, uint32_t first_col, uint32_t cols, uint32_t stride,
                    ProductOf product_of);
-  void JoinBranches(const Job& job);
+  void AddBranches(const Job& job);
 
   CpuStep& step_;
   CpuStream& stream_;

@@ -7,7 +7,6 @@
 #include <vector>
 
 #include "kernels/simd/isa.h"
-#include "model/gpu/support.h"
 #include "model/hybrid_for_test.h"
 #include "model/reference/forward.h"
 #include "model/testing/whole_digest.h"
@@ -201,14 +200,6 @@ TEST(CpuExperts, AStepReadsOnlyTheExpertsThatItsRowsChose) {
   const Weights weights = *Weights::Load(model.file(), model.config(), team, {});
   EXPECT_EQ(weights.packed_bytes() - weights.step_bytes(), 14 * kExpertInBothLayers);
   EXPECT_EQ(weights.step_bytes(2) - weights.step_bytes(), kExpertInBothLayers * 7 / 4);
-}
-
-TEST(CpuExperts, TheGpuRefusesExpertsAndNetworksWithoutAGate) {
-  for (const Part& part : {Part{"norm", VariantsOfExperts()[0]},
-                           Part{"norm", FeedForward{64, Activation::kSquaredRelu}}}) {
-    EXPECT_THAT(std::string(MessageOf(CheckGpuSupport(part.kind(), part.Settings()))),
-                testing::HasSubstr("use --device cpu"));
-  }
 }
 
 }  // namespace

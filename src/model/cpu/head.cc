@@ -35,12 +35,6 @@ void CpuHead::Plan() {
   }
 }
 
-bool CpuHead::ReportsOtherRows(const Batch& batch) const {
-  return std::any_of(batch.sequences.begin(), batch.sequences.end(), [&](const BatchSequence& one) {
-    return one.hidden_out.size() > (one.tokens.size() - one.logits_begin) * config_.d_model;
-  });
-}
-
 void CpuHead::Report(uint32_t row, std::span<const float> hidden) const {
   const BatchSequence& sequence = step_.sequence(row);
   const size_t from_end =

@@ -33,10 +33,8 @@ class CpuHead {
   // whose result may still have to be added to the residual stream. It is null if the stream
   // includes that result already.
   void Run(int worker, const BoundPart* last);
-  // Whether a sequence wants the hidden states of rows that need no logits
-  // (BatchSequence::hidden_out). If so, pass `keeps_rows` to CpuStep::Begin, and let every worker
-  // call ReportOtherRows before Run. That writes those states; `last` is the model's last sublayer.
-  bool ReportsOtherRows(const Batch& batch) const;
+  // If ReportsOtherRows (model/runner.h), pass `keeps_rows` to CpuStep::Begin, and let every worker
+  // call this before Run. It writes those hidden states; `last` is the model's last sublayer.
   void ReportOtherRows(int worker, const BoundPart& last);
 
   // The results, as ModelRunner describes them. `row` counts only the rows that need logits.

@@ -55,10 +55,10 @@ void CpuKeyIndex::Run(int worker, const KeyIndex& index, const BoundPart& part,
                       const Activations& input) {
   const auto [group, slot] = kv_.layout().PlaceOf(part.layer);
   const Site site = {
-      worker, index, part, states_.PlaceOf(part), group, kv_.layout().index_offset(group, slot)};
+      worker, index, part, states_.SiteOf(part), group, kv_.layout().index_offset(group, slot)};
   const uint32_t width = index.q_width();
   const CpuStep::Product products[] = {
-      {&part.matrix(KeyIndex::kK), states_.record(site.state, 0), site.state.shape.record_floats()},
+      {&part.matrix(KeyIndex::kK), site.state.record(0), site.state.shape.record_floats()},
       {&part.matrix(KeyIndex::kQ), queries_, width}};
   step_.Multiply(worker, StepPhase::kQkv, input,
                  std::span(products).first(choosing_.empty() ? 1 : 2));
@@ -107,7 +107,7 @@ void CpuKeyIndex::StoreKey(const Site& site, uint32_t row) {
   const std::span<float> key = std::span(mean).first(site.index.dim);
   for (uint32_t position = first; position <= at.position; ++position) {
     AddScaled(key, 1.0f / kGroupTokens,
-              {states_.InputAt(site.state, at.sequence, position), key.size()});
+              {StateStaging::InputAt(site.state, at.sequence, position), key.size()});
   }
   PrepareHeads(site, KeyIndex::kKNorm, row, first, key);
   WriteIndexKey(key, KeyOf(site, row, first / kGroupTokens));

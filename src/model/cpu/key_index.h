@@ -59,7 +59,7 @@ class CpuKeyIndex {
     int worker;
     const KeyIndex& index;
     const BoundPart& part;
-    const StateStaging::Place& state;
+    const StateSite& state;
     uint32_t kv_group;  // The layer's group in the KV cache, which is not a group of tokens.
     size_t offset;      // Where the layer's index keys begin in a KV block.
   };

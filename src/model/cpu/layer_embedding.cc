@@ -1,9 +1,9 @@
 #include "model/cpu/layer_embedding.h"
 
-#include <cmath>
 #include <span>
 
 #include "kernels/rows/row_ops.h"
+#include "model/cpu/row_ops.h"
 
 namespace kvasir {
 
@@ -41,18 +41,14 @@ void CpuLayerEmbedding::Embed(int worker) {
 // Joins a row's projections with its token's row of the table.
 void CpuLayerEmbedding::MixRow(int worker, uint32_t row) {
   const PackedMatrix& table = weights_.table;
-  const std::span<float> all(RowOf(embeddings_, row, table.cols), table.cols);
-  Scale(all, 1.0f / std::sqrt(static_cast<float>(config_.d_model)));
-  for (uint32_t at = 0; at < table.cols; at += width_) {
-    RmsNorm(all.subspan(at, width_), weights_.norm, config_.norm_eps, all.subspan(at, width_));
-  }
   const std::span<float> looked_up(looked_up_[static_cast<size_t>(worker)], table.cols);
   const auto token = static_cast<uint32_t>(Index(step_.token(row)));
   UnpackRow(table, step_.image_row(row).empty() ? token : config_.images.padding_token, looked_up);
   step_.moved(worker).weights += PackedPanelBytes(table) / kPanelRows;
-  Scale(looked_up, std::sqrt(static_cast<float>(width_)));
-  Add(all, looked_up);
-  Scale(all, std::sqrt(0.5f));
+  const MixLayerEmbeddings mix = {embeddings_,          looked_up.data(), /*looked_up_stride=*/0,
+                                  table.cols / width_,  width_,           config_.d_model,
+                                  weights_.norm.data(), config_.norm_eps};
+  mix.Run(CpuRowOps{step_.moved(worker)}, row, {0, table.cols});
 }
 
 void CpuLayerEmbedding::Run(int worker, const LayerEmbedding& /*shape*/, const BoundPart& part,

@@ -24,7 +24,7 @@ CpuNgramTable::CpuNgramTable(const ModelConfig& config, std::span<const BoundPar
     if (!std::holds_alternative<NgramTable>(part.part.operation)) continue;
     KV_CHECK(table_ == nullptr);
     table_ = &std::get<NgramTable>(part.part.operation);
-    state_ = &states.PlaceOf(part);
+    state_ = &states.SiteOf(part);
     const std::span<const float> by_channel = part.vector(NgramTable::kTaps);
     const size_t taps = table_->taps;
     taps_.resize(by_channel.size());
@@ -55,8 +55,8 @@ uint64_t CpuNgramTable::TokenBefore(uint32_t row, uint32_t back) const {
   if (at.position - back >= step_.sequence(row).start) {
     return static_cast<uint64_t>(Index(step_.token(row - back)));
   }
-  return static_cast<uint64_t>(
-      std::llrint(states_.InputAt(*state_, at.sequence, at.position - back)[table_->channels]));
+  return static_cast<uint64_t>(std::llrint(
+      StateStaging::InputAt(*state_, at.sequence, at.position - back)[table_->channels]));
 }
 
 void CpuNgramTable::RequestRow(uint32_t row) const {
@@ -86,7 +86,7 @@ void CpuNgramTable::Run(int worker, const NgramTable& table, const BoundPart& pa
   // Rows of a file that changed during this step must not reach the cache either.
   if (worker == 0) disk_.CheckUnchanged();
   const CpuStep::Product products[] = {
-      {&part.matrix(NgramTable::kKey), states_.record(*state_, 0), state_->shape.record_floats()},
+      {&part.matrix(NgramTable::kKey), state_->record(0), state_->shape.record_floats()},
       {&part.matrix(NgramTable::kValue), values_, width_}};
   step_.Multiply(worker, StepPhase::kEmbed, embeddings, products);
   streams_.ShareStreams(worker, StepPhase::kEmbed, [&](uint32_t row, uint32_t stream) {
@@ -102,7 +102,7 @@ void CpuNgramTable::Run(int worker, const NgramTable& table, const BoundPart& pa
 
 void CpuNgramTable::LookUp(int worker, uint32_t row, const Activations& embeddings) {
   static_assert(kMaxVocab <= 1 << 24, "a float holds a token exactly");
-  std::fill_n(states_.record(*state_, row) + table_->channels, kStateStep,
+  std::fill_n(state_->record(row) + table_->channels, kStateStep,
               static_cast<float>(TokenBefore(row, 0)));
   const uint32_t dim = table_->head_dim;
   const std::span<float> all(RowOf(embeddings_, row, embeddings.cols), embeddings.cols);
@@ -121,7 +121,7 @@ void CpuNgramTable::AddGated(int worker, const BoundPart& part, uint32_t row,
   const auto normalize = [&](std::span<const float> from, uint32_t role, std::span<float> to) {
     RmsNorm(from, part.vector(role).subspan(size_t{stream} * width_, width_), norm_eps_, to);
   };
-  const std::span<float> key(RowOf(states_.record(*state_, row), stream, width_), width_);
+  const std::span<float> key(RowOf(state_->record(row), stream, width_), width_);
   const std::span<float> own = BufferOf(worker, width_);
   normalize(key, NgramTable::kKeyNorm, key);
   normalize(streams_.StreamOf(row, stream), NgramTable::kStreamNorm, own);
@@ -140,7 +140,7 @@ void CpuNgramTable::AddConvolved(int worker, uint32_t row, uint32_t stream) cons
   std::array<const float*, kMaxTaps> inputs{};
   for (uint32_t tap = 0; tap < taps && tap * table_->order() <= at.position; ++tap) {
     inputs[taps - 1 - tap] =
-        states_.InputAt(*state_, at.sequence, at.position - tap * table_->order()) + first;
+        StateStaging::InputAt(*state_, at.sequence, at.position - tap * table_->order()) + first;
   }
   const std::span<float> own = BufferOf(worker, width_);
   Convolve(std::span(inputs).first(taps), std::span(taps_).subspan(first * taps, width_ * taps),

@@ -68,7 +68,7 @@ class CpuNgramTable {
   const uint32_t width_;  // d_model
   const float norm_eps_;
   const NgramTable* table_ = nullptr;  // Null if the model has none.
-  const StateStaging::Place* state_ = nullptr;
+  const StateSite* state_ = nullptr;
   std::vector<float> taps_;      // [streams][taps][d_model] The convolution's weights.
   uint64_t* entries_ = nullptr;  // [rows, heads] The indices of each row's entries in the table.
   float* embeddings_ = nullptr;  // [rows, heads * head_dim]

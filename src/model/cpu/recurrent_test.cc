@@ -10,7 +10,6 @@
 #include <vector>
 
 #include "kernels/simd/isa.h"
-#include "model/gpu/support.h"
 #include "model/hybrid_for_test.h"
 #include "model/reference/forward.h"
 
@@ -186,13 +185,6 @@ TEST_P(RecurrentKind, ACheckpointFromTheMiddleOfAStepContinuesWithTheSameBits) {
   run.runner().Run({{rest}});
   EXPECT_TRUE(run.Repeats(0, 32, kHybridTokens));
   EXPECT_TRUE(run.StateIn(1) == run.last_state());
-}
-
-TEST_P(RecurrentKind, AGpuRefusesItByName) {
-  const ModelConfig& config = model_.config();
-  const std::string kind(config.layers[0].parts[0].kind());
-  EXPECT_THAT(std::string(MessageOf(CheckGpuSupport(config, KvLayoutFor(config, 16)))),
-              testing::AllOf(testing::HasSubstr(kind), testing::HasSubstr("--device cpu")));
 }
 
 // The heads of Qwen3.5, Qwen3-Next, Granite 4 H and Nemotron 3 Nano 4B. The reference multiplies the

@@ -67,7 +67,7 @@ void CpuRelative::Project(int worker, const Attention& shape, const BoundPart& p
   const auto self = static_cast<uint32_t>(worker);
   const Slice own = Slice{self, self + 1, step_.team().running_count()}.Of(units);
   for (uint32_t i = own.begin; i < own.end; ++i) {
-    states_.Keep(worker, states_.PlaceOf(part), i / heads, {i % heads, i % heads + 1, heads});
+    states_.Keep(worker, states_.SiteOf(part), i / heads, {i % heads, i % heads + 1, heads});
   }
 }
 

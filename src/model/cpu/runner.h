@@ -66,7 +66,7 @@ class CpuModelRunner : public ModelRunner {
   const KvLayout& kv_layout() const override { return kv_.layout(); }
   const StepLimits& limits() const override { return step_.limits(); }
   void Run(const Batch& batch) override;
-  Status CheckImages() const override;
+  Status CheckImages() const override { return CheckImagesWith(config_, kv_layout()); }
   void CopyKv(std::span<const KvCopy> copies) override { kv_.Copy(copies, &step_.team()); }
   void ShrinkKv(const KvShrink& shrink) override { shared_kv_->Shrink(shrink, &step_.team()); }
   void PrepareKv(uint32_t begin, uint32_t end) override { kv_.Prepare(begin, end); }
@@ -86,7 +86,7 @@ class CpuModelRunner : public ModelRunner {
   }
 
   // In place of Run: computes nothing but the KV of the first layer. REQUIRES: it has attention.
-  void KeepFirstKv(const Batch& batch);
+  void KeepFirstKv(const Batch& batch) override;
 
   // These two take the place of Run if the weights have only some layers, and the KV memory has
   // their KvLayoutOfRange. Passing a batch through all ranges and then the head gives Run's bits.

@@ -5,6 +5,8 @@
 
 #include "base/check.h"
 #include "kernels/rows/row_ops.h"
+#include "model/gpu/runner.h"
+#include "model/gpu/support.h"
 
 namespace kvasir {
 
@@ -22,30 +24,54 @@ StatusOr<std::unique_ptr<DraftHead>> DraftHead::Load(const DraftHeadFile& file, 
   const StepLimits& own = model.runner.limits();
   const StepLimits limits = {std::max(file.keeps_kv() ? own.max_rows : 0, own.max_sequences),
                              own.max_sequences, own.max_sequences, own.team_attention_bytes};
-  KV_ASSIGN_OR_RETURN(HeadMemory memory, HeadMemory::Allocate(memory_options));
+  KV_ASSIGN_OR_RETURN(HeadMemory memory, HeadMemory::Allocate(memory_options, model.device));
   const PackedMatrix& output = model.weights.head();
   KV_ASSIGN_OR_RETURN(DraftHeadWeights weights,
                       file.Load(model.team, limits.max_rows, IsQuantized(output.format), loading));
-  KV_ASSIGN_OR_RETURN(
-      GuessLogits logits,
-      GuessLogits::Create(file.keeps_kv() ? output : weights.layers.head(), limits.max_sequences));
   std::unique_ptr<DraftHead> head(
-      new DraftHead(model, std::move(weights), std::move(memory), std::move(logits), limits));
-  KV_ASSIGN_OR_RETURN(
-      head->runner_,
-      CpuModelRunner::Create(file.config(), head->weights_.layers,
-                             file.keeps_kv() ? head->memory_.kv() : model.runner.shared_kv_memory(),
-                             limits, model.team));
+      new DraftHead(model, std::move(weights), std::move(memory), limits));
+  KV_RETURN_IF_ERROR(model.device == nullptr ? head->StartOnCpu(file.config(), limits)
+                                             : head->StartOnGpu(file.config(), limits));
   return head;
 }
 
+Status DraftHead::StartOnCpu(const ModelConfig& config, const StepLimits& limits) {
+  const Weights& with_output = keeps_kv() ? model_.weights : weights_.layers;
+  KV_ASSIGN_OR_RETURN(logits_, GuessLogits::Create(with_output.head(), limits.max_sequences));
+  const auto& kv =
+      keeps_kv() ? memory_.kv() : dynamic_cast<CpuModelRunner&>(model_.runner).shared_kv_memory();
+  KV_ASSIGN_OR_RETURN(runner_,
+                      CpuModelRunner::Create(config, weights_.layers, kv, limits, model_.team));
+  return OkStatus();
+}
+
+Status DraftHead::StartOnGpu(const ModelConfig& config, const StepLimits& limits) {
+  gpu::Device& device = *model_.device;
+  KV_RETURN_IF_ERROR(CheckGpuSupport(config));
+  KV_ASSIGN_OR_RETURN(sent_, GpuWeights::Send(config, weights_.layers, device));
+  KV_RETURN_IF_ERROR(weights_.in.MoveTo(device, limits.max_rows));
+  if (weights_.out.has_value()) KV_RETURN_IF_ERROR(weights_.out->MoveTo(device, limits.max_rows));
+  const PackedMatrix& output = (keeps_kv() ? model_.weights : weights_.layers).head();
+  const gpu::Matrix& sent_output =
+      (keeps_kv() ? *model_.sent : sent_).stack(output).matrices.front();
+  KV_ASSIGN_OR_RETURN(auto projection,
+                      GpuProjection::Create(output, &sent_output, limits.max_sequences, device));
+  KV_ASSIGN_OR_RETURN(logits_,
+                      GuessLogits::Create(output, limits.max_sequences, std::move(projection)));
+  const auto& kv = keeps_kv() ? memory_.gpu_kv()
+                              : dynamic_cast<GpuModelRunner&>(model_.runner).shared_kv_memory();
+  KV_ASSIGN_OR_RETURN(runner_,
+                      GpuModelRunner::Create({config, weights_.layers, sent_, device}, kv, limits));
+  weights_.layers.KeepEmbeddingOnly();
+  return OkStatus();
+}
+
 DraftHead::DraftHead(const Model& model, DraftHeadWeights weights, HeadMemory memory,
-                     GuessLogits logits, const StepLimits& limits)
+                     const StepLimits& limits)
     : model_(model),
       width_(model.runner.config().d_model),
       weights_(std::move(weights)),
       memory_(std::move(memory)),
-      logits_(std::move(logits)),
       no_tokens_(limits.max_rows),
       states_(size_t{model.runner.limits().max_rows} * width_),
       knew_state_(limits.max_sequences),
@@ -111,6 +137,7 @@ void DraftHead::AddSlots(const KvView& view, uint32_t start, std::span<const Tok
   BatchSequence& sequence = slots_.Add(std::span(no_tokens_).first(tokens.size()), start);
   sequence.logits_begin = static_cast<uint32_t>(tokens.size());
   sequence.kv.blocks[0] = view.blocks[0];
+  sequence.kv.sequence = view.sequence;
   for (size_t i = 0; i < tokens.size(); ++i) {
     slots_.inputs.push_back(
         {tokens[i], i == 0 ? before : states.subspan((i - 1) * width_, width_)});

@@ -22,6 +22,7 @@
 #include "model/draft/guess_logits.h"
 #include "model/draft/head_file.h"
 #include "model/draft/head_memory.h"
+#include "model/gpu/weights.h"
 #include "model/runner.h"
 #include "model/weights.h"
 
@@ -31,9 +32,11 @@ class DraftHead : public ModelRunner {
  public:
   // The model. All references must outlive the head.
   struct Model {
-    CpuModelRunner& runner;
+    ModelRunner& runner;  // The CPU's, or with `device` that device's.
     const Weights& weights;
     WorkerTeam& team;
+    gpu::Device* device = nullptr;  // The head computes there too.
+    const GpuWeights* sent = nullptr;
   };
 
   // The memory of a head for a model with so many blocks in its group 0, and ids of sequences below
@@ -49,6 +52,7 @@ class DraftHead : public ModelRunner {
   const ModelConfig& config() const override { return model_.runner.config(); }
   const KvLayout& kv_layout() const override { return model_.runner.kv_layout(); }
   const StepLimits& limits() const override { return model_.runner.limits(); }
+  DeviceProfile profile() const override { return model_.runner.profile(); }
   void Run(const Batch& batch) override;
   Status CheckImages() const override { return model_.runner.CheckImages(); }
   void CopyKv(std::span<const KvCopy> copies) override;
@@ -58,6 +62,7 @@ class DraftHead : public ModelRunner {
     model_.runner.ReadKv(group, block, to);
   }
   void WriteKv(uint32_t group, BlockId block, std::span<const std::byte> from) override;
+  size_t UnfinishedKvCopies() override { return model_.runner.UnfinishedKvCopies(); }
   std::span<const float> logits(uint32_t row) const override { return model_.runner.logits(row); }
   LogitsRow logits_row(uint32_t row) const override { return model_.runner.logits_row(row); }
   LogitsRow AllLogits(uint32_t row) override { return model_.runner.AllLogits(row); }
@@ -77,7 +82,7 @@ class DraftHead : public ModelRunner {
 
   const ModelConfig& head_config() const { return runner_->config(); }
   const Digest& head_digest() const { return weights_.layers.digest(); }
-  bool keeps_kv() const { return memory_.kv() != nullptr; }
+  bool keeps_kv() const { return memory_.keeps_kv(); }
   HeadMemory& memory() { return memory_; }
   const HeadMemory& memory() const { return memory_; }
 
@@ -96,8 +101,10 @@ class DraftHead : public ModelRunner {
     void Clear();
   };
 
-  DraftHead(const Model& model, DraftHeadWeights weights, HeadMemory memory, GuessLogits logits,
+  DraftHead(const Model& model, DraftHeadWeights weights, HeadMemory memory,
             const StepLimits& limits);
+  Status StartOnCpu(const ModelConfig& config, const StepLimits& limits);
+  Status StartOnGpu(const ModelConfig& config, const StepLimits& limits);
   void Join(const Input& input, std::span<float> joined) const;
   void Embed(Rows& rows) const;
   void AddSlots(const KvView& view, uint32_t start, std::span<const TokenId> tokens,
@@ -110,10 +117,11 @@ class DraftHead : public ModelRunner {
 
   const Model model_;
   const uint32_t width_;  // The model's.
-  const DraftHeadWeights weights_;
+  DraftHeadWeights weights_;
+  GpuWeights sent_;
   HeadMemory memory_;
   GuessLogits logits_;
-  std::unique_ptr<CpuModelRunner> runner_;
+  std::unique_ptr<ModelRunner> runner_;
   const std::vector<TokenId> no_tokens_;  // [max_rows] The head's runner reads no embedding.
   Batch step_;                            // The model's batch, with places for the hidden states.
   std::vector<float> states_;             // [max_rows, width]

@@ -15,7 +15,7 @@ uint64_t HeadMemory::Options::bytes() const {
          uint64_t{max_sequences} * kNewestStates * width * sizeof(float);
 }
 
-StatusOr<HeadMemory> HeadMemory::Allocate(const Options& options) {
+StatusOr<HeadMemory> HeadMemory::Allocate(const Options& options, gpu::Device* device) {
   HeadMemory memory;
   memory.options_ = options;
   memory.blocks_.resize(options.block_count);
@@ -23,9 +23,15 @@ StatusOr<HeadMemory> HeadMemory::Allocate(const Options& options) {
   size_t states = memory.newest_.size();
   if (options.layout.has_value()) {
     const uint32_t count = options.block_count + options.max_sequences * kGuessBlocks;
-    KV_ASSIGN_OR_RETURN(KvMemory kv,
-                        KvMemory::Allocate(*options.layout, {&count, 1}, options.max_sequences));
-    memory.kv_ = std::make_shared<KvMemory>(std::move(kv));
+    if (device != nullptr) {
+      memory.gpu_kv_ = std::make_shared<GpuKvMemory>(*options.layout, options.max_sequences,
+                                                     StepLimits(), *device);
+      KV_RETURN_IF_ERROR(memory.gpu_kv_->Allocate({&count, 1}, {}));
+    } else {
+      KV_ASSIGN_OR_RETURN(KvMemory kv,
+                          KvMemory::Allocate(*options.layout, {&count, 1}, options.max_sequences));
+      memory.kv_ = std::make_shared<KvMemory>(std::move(kv));
+    }
     states += options.block_count;
   }
   KV_ASSIGN_OR_RETURN(memory.states_, HugeBuffer::Allocate(states * options.width * sizeof(float)));
@@ -42,9 +48,9 @@ void HeadMemory::Add(const KvView& view, uint32_t start, std::span<const float> 
     const uint32_t slot = position % options_.block_tokens;
     const bool is_exact = knew_state || position > start;
     // For an assistant, the steps before may have reported no rows.
-    if (slot == 0 || (kv_ == nullptr && position == start))
+    if (slot == 0 || (!keeps_kv() && position == start))
       block(id) = {++last_lineage_, 0, /*lacks_state=*/!is_exact};
-    if (kv_ != nullptr) {
+    if (keeps_kv()) {
       // After a gap in a block, its further slots are of no use.
       const bool continues = block(id).slots >= slot && (is_exact || slot == 0);
       block(id).slots = continues ? slot + 1 : 0;
@@ -76,9 +82,9 @@ std::span<const float> HeadMemory::StateAt(const KvView& view, uint32_t position
 
 void HeadMemory::Copy(BlockId from, BlockId to) {
   block(to) = block(from);
-  if (kv_ == nullptr) return;
+  if (!keeps_kv()) return;
   const KvCopy copy = {KvCopy::What::kBlock, 0, Index(from), Index(to)};
-  kv_->Copy({&copy, 1});
+  kv_ != nullptr ? kv_->Copy({&copy, 1}) : gpu_kv_->Copy({&copy, 1});
   std::ranges::copy(LastState(from), LastState(to).begin());
 }
 
@@ -93,14 +99,16 @@ void HeadMemory::Shrink(const KvShrink& shrink) {
 }
 
 void HeadMemory::Read(BlockId id, std::span<std::byte> to) const {
-  const size_t kv_bytes = kv_->layout().block_bytes(0);
-  kv_->Read(0, id, to.first(kv_bytes));
+  const size_t kv_bytes = options_.layout->block_bytes(0);
+  kv_ != nullptr ? kv_->Read(0, id, to.first(kv_bytes))
+                 : gpu_kv_->ReadAtOnce(id, to.first(kv_bytes));
   std::memcpy(&to[kv_bytes], LastState(id).data(), LastState(id).size_bytes());
 }
 
 void HeadMemory::Write(BlockId id, std::span<const std::byte> from) {
-  const size_t kv_bytes = kv_->layout().block_bytes(0);
-  kv_->Write(0, id, from.first(kv_bytes));
+  const size_t kv_bytes = options_.layout->block_bytes(0);
+  kv_ != nullptr ? kv_->Write(0, id, from.first(kv_bytes))
+                 : gpu_kv_->WriteAtOnce(id, from.first(kv_bytes));
   std::memcpy(LastState(id).data(), &from[kv_bytes], LastState(id).size_bytes());
   block(id).slots = options_.block_tokens;
   block(id).lacks_state = false;

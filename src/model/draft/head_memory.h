@@ -22,6 +22,7 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "kv/kv_view.h"
+#include "model/gpu/kv_memory.h"
 #include "model/kv_memory.h"
 
 namespace kvasir {
@@ -49,10 +50,14 @@ class HeadMemory {
     bool saved = false;        // The stores were given a run of blocks that ends with this one.
   };
 
-  static StatusOr<HeadMemory> Allocate(const Options& options);
+  // The KV lies on `device`, unless that is null.
+  static StatusOr<HeadMemory> Allocate(const Options& options, gpu::Device* device = nullptr);
 
   const Options& options() const { return options_; }
-  const std::shared_ptr<KvMemory>& kv() const { return kv_; }  // Null for an assistant.
+  bool keeps_kv() const { return options_.layout.has_value(); }
+  // If it does, one of these two is set.
+  const std::shared_ptr<KvMemory>& kv() const { return kv_; }
+  const std::shared_ptr<GpuKvMemory>& gpu_kv() const { return gpu_kv_; }
   Block& block(BlockId id) { return blocks_[Index(id)]; }
   const Block& block(BlockId id) const { return blocks_[Index(id)]; }
   bool IsFull(BlockId id) const { return block(id).slots == options_.block_tokens; }
@@ -87,11 +92,12 @@ class HeadMemory {
     return {reinterpret_cast<float*>(states_.data()) + index * options_.width, options_.width};
   }
   std::span<float> LastState(BlockId id) const {
-    return StateRow(newest_.size() + kv_->place(0, id));
+    return StateRow(newest_.size() + (kv_ != nullptr ? kv_->place(0, id) : Index(id)));
   }
 
   Options options_;
   std::shared_ptr<KvMemory> kv_;
+  std::shared_ptr<GpuKvMemory> gpu_kv_;
   std::vector<Block> blocks_;
   std::vector<Newest> newest_;  // [max_sequences][position % kNewestStates]
   HugeBuffer states_;           // Those of newest_, then one for each block if there is KV.

@@ -1,8 +1,14 @@
 #include "model/draft/row_projection.h"
 
+#include "model/gpu/projection.h"
 #include "model/scratch_layout.h"
 
 namespace kvasir {
+
+RowProjection::RowProjection() = default;
+RowProjection::RowProjection(RowProjection&&) noexcept = default;
+RowProjection& RowProjection::operator=(RowProjection&&) noexcept = default;
+RowProjection::~RowProjection() = default;
 
 StatusOr<RowProjection> RowProjection::Create(const GgufTensor& tensor, uint32_t max_rows) {
   RowProjection made;
@@ -23,5 +29,15 @@ StatusOr<RowProjection> RowProjection::Create(const GgufTensor& tensor, uint32_t
              made.buffer_.bytes().first(PackedBytes(matrix)));
   return made;
 }
+
+Status RowProjection::MoveTo(gpu::Device& device, uint32_t max_rows) {
+  KV_ASSIGN_OR_RETURN(gpu_, GpuProjection::Create(matrix_, /*sent=*/nullptr, max_rows, device));
+  buffer_ = {};
+  inputs_ = gpu_->inputs();
+  results_ = gpu_->results();
+  return OkStatus();
+}
+
+void RowProjection::ApplyOnGpu(uint32_t rows) const { gpu_->Apply(rows); }
 
 }  // namespace kvasir

@@ -13,7 +13,7 @@
 #include "model/batch.h"
 #include "model/gpu/attention_kernels.h"
 #include "model/gpu/attention_pieces.h"
-#include "model/gpu/kv_memory.h"
+#include "model/gpu/kv_tables.h"
 #include "model/gpu/step.h"
 #include "model/position_table.h"
 #include "model/scratch_layout.h"
@@ -21,9 +21,6 @@
 #include "model/weights.h"
 
 namespace kvasir {
-
-// The rows whose attention a layer computes. The last one needs only those with logits.
-enum class AttendedRows : uint8_t { kAll, kWithLogits };
 
 class GpuAttention {
  public:
@@ -47,10 +44,21 @@ class GpuAttention {
                                                    "qkv_bias",
                                                    "fused_qkv",
                                                    "query_growth_rate",
-                                                   "query_growth_period"};
+                                                   "query_growth_period",
+                                                   "smooth_query_growth",
+                                                   "yarn_without_rounding",
+                                                   "qk_norm_across_heads",
+                                                   "v_norm",
+                                                   "v_from_k",
+                                                   "output_bias",
+                                                   "sinks",
+                                                   "gate_matrix",
+                                                   "gate_of_heads",
+                                                   "gate_in_queries",
+                                                   "kv_of_layer"};
 
-  // Both references must outlive this object.
-  GpuAttention(const GpuKvMemory& kv, GpuStep& step);
+  // `parts` are all of the model. They and the references must outlive this object.
+  GpuAttention(std::span<const BoundPart> parts, const GpuKvTables& kv, GpuStep& step);
   void LayOut(ScratchLayout& layout);
   // Fills the table of RoPE's angles, for positions below `positions`. It takes TableBytes.
   Status Allocate(uint32_t positions);
@@ -59,15 +67,18 @@ class GpuAttention {
   // Divides the step's attention into pieces, and adds them to its input. `rows` are the step's.
   void Plan(const Batch& batch, std::span<const gpu::StepRow> rows);
   // Whether the plan has tiles of kManyRows, and whether one of so many rows can have them.
-  bool HasManyRows(AttendedRows which) const;
+  bool HasManyRows(StepRowSet which) const;
   bool CanHaveManyRows(uint32_t rows) const;
 
-  // Stores the KV of the heads in the step's projected(), and prepares their queries.
-  void LaunchHeads(uint32_t rows, const Attention& shape, const BoundPart& part) const;
-  // Attends, and multiplies the result. The launches suit any plan for up to `rows` rows, but
-  // without `has_many_rows` only one that has no such tiles.
-  void LaunchResult(AttendedRows which, uint32_t rows, bool has_many_rows, const Attention& shape,
-                    const BoundPart& part) const;
+  // The launches suit any plan for up to the stream's rows.
+  void Launch(GpuStream& stream, const Attention& shape, const BoundPart& part) const {
+    LaunchHeads(stream, shape, part);
+    LaunchResult(stream, shape, part);
+  }
+  // Its first half stores the KV and prepares the queries. The second one attends, and multiplies the
+  // result. Its stream may have fewer rows, if that still gathers x.
+  void LaunchHeads(GpuStream& stream, const Attention& shape, const BoundPart& part) const;
+  void LaunchResult(const GpuStream& stream, const Attention& shape, const BoundPart& part) const;
 
   // Adds the bytes of KV that the kernels of all layers read and write by their construction.
   void Count(const Batch& batch, StepCounters& counters) const;
@@ -88,20 +99,23 @@ class GpuAttention {
     uint32_t kv_group;
     AttentionKernels kernels;
     AttentionPieces pieces;
-    PlacedPlan plans[2];  // By AttendedRows.
+    bool is_in_tail;      // Some of its layers attend only with the rows that have logits.
+    PlacedPlan plans[2];  // By StepRowSet.
   };
 
   uint32_t FindOrAddShape(const Attention& attention, uint32_t kv_group);
-  void PlanRows(AttendedRows which, const Batch& batch, std::span<const gpu::StepRow> rows,
+  void PlanRows(StepRowSet which, const Batch& batch, std::span<const gpu::StepRow> rows,
                 Shape& shape);
+  gpu::CollectParams::Gates GatesOf(const GpuStream& stream, const Attention& shape,
+                                    const BoundPart& part) const;
   gpu::AttentionSite SiteOf(const Attention& shape, uint32_t layer) const;
 
-  const GpuKvMemory& kv_;
+  const GpuKvTables& kv_;
   GpuStep& step_;
   const PositionTable positions_;
   std::vector<Shape> shapes_;
   std::vector<uint32_t> shape_of_layer_;
-  uint32_t last_layer_ = 0;  // That has attention.
+  uint32_t first_tail_layer_ = UINT32_MAX;
 
   uint8_t* queries_ = nullptr;
   gpu::States states_ = {};

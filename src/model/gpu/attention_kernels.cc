@@ -1,6 +1,7 @@
 #include "model/gpu/attention_kernels.h"
 
 #include <algorithm>
+#include <bit>
 
 namespace kvasir {
 namespace {
@@ -39,7 +40,7 @@ AttentionKernels::Attend AttendKernel(const Attention& shape, KvTypes types, gpu
 
 AttentionKernels::AttentionKernels(const Attention& shape, KvTypes types, gpu::Device& device) {
   constexpr uint32_t kMinWarps = 4, kMaxWarps = gpu::AttendShape::kMaxWarps;
-  const uint32_t channels = gpu::RoundUp(shape.head_dim, 128);
+  const uint32_t channels = std::bit_ceil(std::max(shape.head_dim, 128U));
   prepare = device.Require<gpu::PrepareHeadsParams>(fmt::format("prepare_heads_{}", channels));
   collect = device.Require<gpu::CollectParams>(fmt::format("collect_{}", channels));
   if (IsStaged(types.k)) quantize = device.Require<gpu::QuantizeKeysParams>("quantize_keys");

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "model/image_rows.h"
 
 namespace kvasir {
 namespace {
@@ -89,7 +90,10 @@ void AttentionPieces::AddTiles(std::span<const AttendedRun> runs, uint32_t begin
   const auto first = static_cast<uint32_t>(members_.size());
   for (const AttendedRun& run : runs) {
     for (uint32_t i = 0; i < run.count; ++i) {
-      members_.push_back({run.row + i, run.position + i, 0});
+      const uint32_t position = run.position + i;
+      const BatchImage* const image = ImageAt(run.images, position);
+      members_.push_back(
+          {run.row + i, position, image == nullptr ? position + 1 : image->end(), 0});
       results_.push_back(run.result + i);
     }
   }
@@ -99,7 +103,7 @@ void AttentionPieces::AddTiles(std::span<const AttendedRun> runs, uint32_t begin
     const uint32_t count = std::min(options_.tile_rows[kind], last - member);
     tiles_.push_back({kind, member, count, runs[0].table,
                       std::max(begin, gpu::FirstSeen(members_[member].position, options_.window)),
-                      std::min(end, members_[member + count - 1].position + 1), begin == 0});
+                      std::min(end, members_[member + count - 1].end), begin == 0});
   }
 }
 

@@ -17,6 +17,7 @@
 
 #include "base/ids.h"
 #include "gpu/attention_params.h"
+#include "model/batch.h"
 
 namespace kvasir {
 
@@ -30,8 +31,9 @@ struct AttendedRun {
   uint32_t result;  // Its place among the rows whose attention is computed.
   uint32_t position;
   uint32_t count;
-  uint32_t table;                   // The sequence's blocks in the step's input,
-  std::span<const BlockId> blocks;  // and on the host.
+  uint32_t table;                           // The sequence's blocks in the step's input,
+  std::span<const BlockId> blocks;          // and on the host.
+  std::span<const BatchImage> images = {};  // Their rows see to the image's end.
 };
 
 class AttentionPieces {

@@ -32,7 +32,6 @@ GpuHead::GpuHead(const Weights& weights, GpuStep& step)
       device_(step.device()),
       finish_(device_.Require<gpu::LogitsParams>("finish_logits")),
       find_largest_(device_.Require<gpu::LargestParams>("find_largest")),
-      sources_(step.input().Reserve<uint32_t>(step.limits().max_logits_rows)),
       wanted_(step.input().Reserve<uint32_t>(step.limits().max_logits_rows)) {}
 
 void GpuHead::LayOut(ScratchLayout& layout) {
@@ -59,20 +58,15 @@ Status GpuHead::Allocate() {
 }
 
 void GpuHead::Plan(const Batch& batch, uint32_t rows) {
-  uint32_t* const sources = step_.input().host(sources_);
   uint32_t* const wanted = step_.input().host(wanted_);
-  std::fill_n(sources, rows, 0);
   std::fill_n(wanted, rows, 0);
   is_hidden_.clear();
-  uint32_t first = 0;
   for (const BatchSequence& sequence : batch.sequences) {
     for (uint32_t i = sequence.logits_begin; i < sequence.tokens.size(); ++i) {
-      sources[is_hidden_.size()] = first + i;
       if (!sequence.hidden_only)
         wanted[is_hidden_.size()] = LargestOnly(sequence, config_.vocab_size);
       is_hidden_.push_back(sequence.hidden_only);
     }
-    first += static_cast<uint32_t>(sequence.tokens.size());
   }
 }
 
@@ -93,12 +87,27 @@ void GpuHead::Launch(GpuStream& stream) const {
   device_.Launch(find_largest_, {rows, 1, gpu::kRowWarps, params.shared_bytes()}, params);
 }
 
+void GpuHead::ReportAllRows(const Batch& batch, GpuStream& stream) const {
+  float* const all = step_.projected();
+  step_.Normalize(stream, weights_.output_norm(), {.rows = stream.rows, .columns = config_.d_model},
+                  1, all);
+  size_t end = 0;
+  for (const BatchSequence& sequence : batch.sequences) {
+    const std::span<float> out = sequence.hidden_out;
+    end += sequence.tokens.size() * config_.d_model;
+    device_.Copy(out.data(), all + end - out.size(), out.size_bytes());
+  }
+}
+
 // The device writes the largest logits to the host by itself.
-void GpuHead::Receive() {
+void GpuHead::Receive(const Batch& batch) {
   for (uint32_t row = 0; row < is_hidden_.size(); ++row) {
     if (!is_hidden_[row] && step_.input().host(wanted_)[row] == 0) ReceiveRow(row);
   }
-  if (std::ranges::count(is_hidden_, true) == 0) return;
+  const auto wants_hidden = [](const BatchSequence& one) {
+    return one.hidden_only || !one.hidden_out.empty();
+  };
+  if (std::ranges::none_of(batch.sequences, wants_hidden)) return;
   device_.Copy(host_hidden_.data(), hidden_, is_hidden_.size() * config_.d_model * sizeof(float));
 }
 
@@ -112,7 +121,15 @@ void GpuHead::ReceiveRow(uint32_t row) {
   contents_[row].is_whole = true;
 }
 
-void GpuHead::Finish() {
+void GpuHead::Finish(const Batch& batch) {
+  const float* end = FloatsOf(host_hidden_);
+  for (const BatchSequence& sequence : batch.sequences) {
+    const size_t floats = (sequence.tokens.size() - sequence.logits_begin) * config_.d_model;
+    const std::span<float> out =
+        sequence.hidden_out.last(std::min(floats, sequence.hidden_out.size()));
+    end += floats;
+    std::copy(end - out.size(), end, out.begin());
+  }
   for (uint32_t row = 0; row < is_hidden_.size(); ++row) {
     if (step_.input().host(wanted_)[row] > 0) SetLargest(row);
   }

@@ -31,11 +31,10 @@ class GpuHead {
   // graph of it, computes. Receive queues the copies to the host, and Finish follows once they have ended.
   void Plan(const Batch& batch, uint32_t rows);
   void Launch(GpuStream& stream) const;
-  void Receive();
-  void Finish();
-
-  // The step's row for each row of logits, on the device.
-  const uint32_t* sources() const { return step_.input().device(sources_); }
+  void Receive(const Batch& batch);
+  void Finish(const Batch& batch);
+  // Before Launch, for a stream that has all rows: sends the hidden states that sequences want.
+  void ReportAllRows(const Batch& batch, GpuStream& stream) const;
 
   // As in ModelRunner.
   std::span<const float> logits(uint32_t row) const;
@@ -59,7 +58,6 @@ class GpuHead {
   gpu::Device& device_;
   const gpu::Kernel<gpu::LogitsParams> finish_;
   const gpu::Kernel<gpu::LargestParams> find_largest_;
-  const GpuStepInput::Place<uint32_t> sources_;
   // How many of the largest logits the device lists for each row; 0: none.
   const GpuStepInput::Place<uint32_t> wanted_;
 

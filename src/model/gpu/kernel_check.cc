@@ -17,52 +17,66 @@ PackedMatrix FirstRows(const PackedMatrix& matrix, uint32_t rows) {
   return MatrixRows(matrix, 0, std::min(rows, matrix.rows));
 }
 
-Status CheckMatrices(const CheckedModel& model, gpu::KernelTrial& trial) {
+Status CheckMatrices(const GpuModel& model, uint32_t max_rows, gpu::KernelTrial& trial) {
   constexpr uint32_t kOutputs = 272, kRows = 136;  // A little more than the largest tile.
   Rng rng(1);
   for (const PackedMatrix& matrix : FirstOfEachFormat(model.config, model.weights)) {
     std::vector<float> x(size_t{kRows} * matrix.cols);
     for (float& value : x) value = rng.Normal();
-    const gpu::Products products(trial.device(), matrix.format, model.max_rows);
+    const gpu::Products products(trial.device(), matrix.format, max_rows);
     KV_RETURN_IF_ERROR(gpu::CheckProducts(trial, products, FirstRows(matrix, kOutputs), x));
   }
   return gpu::CheckEmbeddings(trial, FirstRows(model.weights.token_embedding(), kPanelRows));
 }
 
-// Some of the model's parts as a model of one layer, on the CPU and on the device.
+// Some of the model's parts as a model with a layer for each, on the CPU and on the device.
 class Excerpt {
  public:
-  Excerpt(const CheckedModel& model, std::span<const BoundPart> parts, gpu::KernelTrial& trial)
+  // REQUIRES: the first part keeps the KV that any other reads.
+  Excerpt(const GpuModel& model, std::span<const BoundPart> parts, KvTypes kv_types,
+          gpu::KernelTrial& trial)
       : model_(model),
         trial_(trial),
         config_(model.config),
         weights_(model.weights.Excerpt(parts)) {
     config_.context_length = kFar + kFirstRows;
-    config_.layers.assign(1, {});
-    for (const BoundPart& part : parts) config_.layers[0].parts.push_back(part.part);
-    layout_ = KvLayoutFor(config_, kUnitTokens, model.kv_types);
+    config_.layers.clear();
+    for (const BoundPart& part : parts) {
+      Layer& layer = config_.layers.emplace_back(Layer{{part.part}});
+      layer.parts[0].tensor_layer.reset();
+      Attention* const attention = layer.Find<Attention>();
+      if (attention != nullptr && attention->kv_layer.has_value()) attention->kv_layer = 0;
+    }
+    layout_ = KvLayoutFor(config_, kUnitTokens, kv_types);
   }
 
   Status Start(WorkerTeam& team) {
     const StepLimits limits = {kFirstRows, 1, kManyRows};
     const uint32_t blocks = 4;
-    KV_ASSIGN_OR_RETURN(KvMemory memory, KvMemory::Allocate(layout_, {&blocks, 1}, 1, 0));
+    KV_ASSIGN_OR_RETURN(KvMemory memory,
+                        KvMemory::Allocate(layout_, {&blocks, 1}, 1, kStates.slots));
     KV_ASSIGN_OR_RETURN(cpu_,
                         CpuModelRunner::Create(config_, weights_, std::move(memory), limits, team));
     // The device has angles for as many positions as its blocks hold.
     const uint32_t gpu_blocks = layout_.BlocksFor(config_.context_length);
-    KV_ASSIGN_OR_RETURN(gpu_, GpuModelRunner::Create(config_, weights_, model_.sent, layout_,
-                                                     {&gpu_blocks, 1}, 1, limits, trial_.device()));
+    KV_ASSIGN_OR_RETURN(
+        gpu_, GpuModelRunner::Create({config_, weights_, model_.sent, model_.device}, layout_,
+                                     {&gpu_blocks, 1}, 1, limits, kStates));
     return OkStatus();
   }
 
-  // Fills two blocks. A step without logits ends with its last KV, so nothing attends yet.
-  Status CheckStoring() {
-    const BlockId blocks[] = {BlockId{0}, BlockId{1}, BlockId{2}};
-    Run(0, kFirstRows, blocks, [](BatchSequence& sequence) { sequence.logits_begin = kFirstRows; });
+  // Fills two blocks, and a state. A step without logits ends with the last that it keeps.
+  void Fill() {
+    const BlockId blocks[] = {BlockId{0}, BlockId{1}, BlockId{2}}, to[] = {kNoBlock, BlockId{0}};
+    Run(0, kFirstRows, blocks, {.to = to},
+        [](BatchSequence& sequence) { sequence.logits_begin = kFirstRows; });
+  }
+
+  // REQUIRES: nothing has attended yet, whose kernels this could not judge.
+  Status CheckBlocks() {
     std::vector<std::byte> expected(layout_.block_bytes(0)), found(expected.size());
     bool is_right = true;
-    for (const BlockId block : std::span(blocks).first(2)) {
+    for (const BlockId block : {BlockId{0}, BlockId{1}}) {
       cpu_->ReadKv(0, block, expected);
       gpu_->ReadKv(0, block, found);
       while (gpu_->UnfinishedKvCopies() > 0) std::this_thread::yield();
@@ -71,9 +85,11 @@ class Excerpt {
     return trial_.Judge(is_right);
   }
 
-  // Each of the following steps attends to repetitions of those two blocks.
+  // Each of the following steps attends to repetitions of those two blocks. It begins with that
+  // state, and first applies the record that Fill has left behind it.
   Status CheckLogits() {
-    Run(kFar, 1, FarBlocks(), [](BatchSequence& sequence) { sequence.largest_only = 1; });
+    Run(kFar + 1, 1, FarBlocks(), {kFar, BlockId{0}, {}},
+        [](BatchSequence& sequence) { sequence.largest_only = 1; });
     const auto [values, maxima, sums] = cpu_->AllLogits(0);
     const auto best = static_cast<size_t>(std::ranges::max_element(values) - values.begin());
     const bool has_best = gpu::AreSame(gpu_->logits(0).subspan(best, 1), values.subspan(best, 1));
@@ -83,7 +99,16 @@ class Excerpt {
   }
 
   Status CheckRows(uint32_t rows) {
-    Run(kFar, rows, FarBlocks(), [](BatchSequence& sequence) { sequence.hidden_only = true; });
+    const BlockId to = BlockId{1};
+    // An image of four rows, with vectors to add after the first layer.
+    std::vector<float> values(size_t{4} * 2 * config_.d_model);
+    for (float& value : values) value = rng_.Normal();
+    const BatchImage image = {kFar + 2, 4, 2, values};
+    Run(kFar + 1, rows, FarBlocks(), {kFar, BlockId{0}, {&to, rows / kUnitTokens}},
+        [&](BatchSequence& sequence) {
+          sequence.hidden_only = true;
+          if (config_.images.has_grid() && rows == kManyRows) sequence.images = {&image, 1};
+        });
     bool is_right = true;
     for (uint32_t row = 0; row < rows; ++row) {
       is_right = is_right && gpu::AreSame(gpu_->hidden(row), cpu_->hidden(row));
@@ -94,6 +119,7 @@ class Excerpt {
   static constexpr uint32_t kManyRows = 18;  // Enough for the large tiles of any shape.
 
  private:
+  static constexpr StateCounts kStates = {.slots = 2, .computing = 1};
   static constexpr uint32_t kFirstRows = 2 * kUnitTokens + 1;
   static constexpr uint32_t kFar = 2 * kChunkTokens + kUnitTokens;
 
@@ -105,7 +131,8 @@ class Excerpt {
   }
 
   template <typename Ask>
-  void Run(uint32_t start, uint32_t rows, std::span<const BlockId> blocks, Ask ask) {
+  void Run(uint32_t start, uint32_t rows, std::span<const BlockId> blocks, StateView state,
+           Ask ask) {
     std::vector<TokenId> tokens(rows);
     for (TokenId& token : tokens)
       token = TokenId{static_cast<int32_t>(rng_.Below(config_.vocab_size))};
@@ -114,12 +141,13 @@ class Excerpt {
     sequence.tokens = tokens;
     sequence.start = start;
     sequence.kv.blocks[0] = blocks;
+    sequence.kv.state = state;
     ask(sequence);
     cpu_->Run(batch);
     gpu_->Run(batch);
   }
 
-  const CheckedModel& model_;
+  const GpuModel& model_;
   gpu::KernelTrial& trial_;
   ModelConfig config_;
   const Weights weights_;
@@ -137,23 +165,33 @@ bool AreAlike(const BoundPart& a, const BoundPart& b) {
 
 }  // namespace
 
-Status CheckGpuKernels(const CheckedModel& model, WorkerTeam& team, gpu::KernelTrial& trial) {
-  KV_RETURN_IF_ERROR(CheckMatrices(model, trial));
+Status CheckGpuKernels(const GpuModel& model, KvTypes kv_types, uint32_t max_rows, WorkerTeam& team,
+                       gpu::KernelTrial& trial) {
+  KV_RETURN_IF_ERROR(CheckMatrices(model, max_rows, trial));
   const std::vector<BoundPart> parts = model.weights.Bind(model.config);
-  // Every excerpt needs KV, so other parts follow the last one that has some.
-  const BoundPart& keeping = *std::ranges::find(parts, true, &BoundPart::keeps_last);
-  std::vector<const BoundPart*> distinct = {&keeping};
+  const auto has_kv = [](const BoundPart& part) { return part.part.Kept().has_value(); };
+  // Every excerpt needs KV, so the other parts follow one that has some.
+  const BoundPart& first = *std::ranges::find_if(parts, has_kv);
+  std::vector<const BoundPart*> distinct = {&first};
   for (const BoundPart& part : parts) {
     const auto is_alike = [&](const BoundPart* other) { return AreAlike(part, *other); };
     if (std::ranges::none_of(distinct, is_alike)) distinct.push_back(&part);
   }
   for (const BoundPart* const part : distinct) {
-    const bool has_kv = part->part.keeps_something();
-    Excerpt excerpt(model, has_kv ? std::vector{*part} : std::vector{keeping, *part}, trial);
+    const auto* const attention = std::get_if<Attention>(&part->part.operation);
+    const auto is_source = [&](const BoundPart& other) {
+      return has_kv(other) &&
+             other.layer == (attention == nullptr ? first.layer : attention->kv_layer);
+    };
+    const std::vector<BoundPart> own =
+        has_kv(*part) ? std::vector{*part}
+                      : std::vector{*std::ranges::find_if(parts, is_source), *part};
+    Excerpt excerpt(model, own, kv_types, trial);
     KV_RETURN_IF_ERROR(excerpt.Start(team));
-    KV_RETURN_IF_ERROR(excerpt.CheckStoring());
-    KV_RETURN_IF_ERROR(part == &keeping ? excerpt.CheckLogits() : excerpt.CheckRows(1));
-    if (has_kv) KV_RETURN_IF_ERROR(excerpt.CheckRows(Excerpt::kManyRows));
+    excerpt.Fill();
+    if (has_kv(*part)) KV_RETURN_IF_ERROR(excerpt.CheckBlocks());
+    KV_RETURN_IF_ERROR(part == &first ? excerpt.CheckLogits() : excerpt.CheckRows(1));
+    KV_RETURN_IF_ERROR(excerpt.CheckRows(Excerpt::kManyRows));
   }
   return OkStatus();
 }

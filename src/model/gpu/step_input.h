@@ -38,7 +38,11 @@ class GpuStepInput {
   void ReserveForLists(size_t count) {
     list_words_ += Words<T>(count);
   }
-  size_t bytes() const { return (head_words_ + list_words_) * sizeof(uint32_t); }
+  // Words that only the device has. They follow the lists, and no step's copy reaches them.
+  void ReserveResident(size_t words) { resident_words_ += words; }
+  uint32_t resident_word() const { return static_cast<uint32_t>(head_words_ + list_words_); }
+  size_t bytes() const { return resident_word() * sizeof(uint32_t); }
+  size_t device_bytes() const { return bytes() + resident_words_ * sizeof(uint32_t); }
   Status Allocate();
 
   // A step begins with its rows, which are the first list. Only the head outlasts this call.
@@ -61,10 +65,10 @@ class GpuStepInput {
     return reinterpret_cast<T*>(host_words_.data() + place.word * sizeof(uint32_t));
   }
   template <typename T>
-  const T* device(Place<T> place) const {
-    return reinterpret_cast<const T*>(words_.data() + place.word * sizeof(uint32_t));
+  T* device(Place<T> place) const {
+    return reinterpret_cast<T*>(words_.data() + place.word * sizeof(uint32_t));
   }
-  const uint32_t* device_words() const { return device(Place<uint32_t>{0}); }
+  uint32_t* device_words() const { return device(Place<uint32_t>{0}); }
   const gpu::StepRow* device_rows() const { return device(Place<gpu::StepRow>{head_words_}); }
 
  private:
@@ -83,13 +87,18 @@ class GpuStepInput {
 
   gpu::Device& device_;
   uint32_t head_words_ = 0;
-  size_t list_words_ = 0;
+  size_t list_words_ = 0, resident_words_ = 0;
   uint32_t used_ = 0;
   gpu::Device::Memory host_words_, words_;
 };
 
 inline Status GpuStepInput::Allocate() {
-  KV_ASSIGN_OR_RETURN(words_, device_.Allocate(bytes()));
+  if (head_words_ + list_words_ + resident_words_ > UINT32_MAX) {
+    return ResourceExhausted(
+        "the block tables of so many long sequences are too large for a GPU; give a smaller "
+        "--max-batch or --ctx");
+  }
+  KV_ASSIGN_OR_RETURN(words_, device_.Allocate(device_bytes()));
   KV_ASSIGN_OR_RETURN(host_words_, device_.AllocateOnHost(bytes()));
   return OkStatus();
 }

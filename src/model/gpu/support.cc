@@ -2,11 +2,8 @@
 
 #include <algorithm>
 
-#include "gpu/attention_params.h"
 #include "kernels/attention/kv_type.h"
-#include "model/gpu/attention.h"
-#include "model/gpu/feed_forward.h"
-#include "model/gpu/step.h"
+#include "model/gpu/units.h"
 
 namespace kvasir {
 namespace {
@@ -16,7 +13,12 @@ struct SupportedKind {
   std::span<const std::string_view> settings;
 };
 constexpr SupportedKind kSupportedKinds[] = {{Attention::kKind, GpuAttention::kSettings},
-                                             {FeedForward::kKind, GpuFeedForward::kSettings}};
+                                             {FeedForward::kKind, GpuFeedForward::kSettings},
+                                             {Experts::kKind, GpuExperts::kSettings},
+                                             {DeltaRule::kKind, GpuRecurrent::kSettings},
+                                             {Mamba2::kKind, GpuRecurrent::kSettings},
+                                             {ShortConvolution::kKind, GpuRecurrent::kSettings},
+                                             {LayerEmbedding::kKind, GpuEmbedding::kSettings}};
 
 bool Lists(std::span<const std::string_view> names, std::string_view name) {
   return std::find(names.begin(), names.end(), name) != names.end();
@@ -39,26 +41,25 @@ Status CheckGpuSupport(std::string_view kind, std::span<const ModelSetting> sett
   return Unimplemented("a GPU cannot compute parts of the kind '{}'; use --device cpu", kind);
 }
 
-Status CheckGpuSupport(const ModelConfig& config, const KvLayout& layout) {
+Status CheckGpuSupport(const ModelConfig& config) {
   for (uint32_t i = 0; i < config.layer_count(); ++i) {
     for (const Part& part : config.layers[i].parts) {
       const Status status = CheckGpuSupport(part.kind(), part.Settings());
       if (!status.ok()) return WithPrefix(status, fmt::format("layer {}", i));
     }
   }
-  if (config.embedding_norm) {
-    return Unimplemented("a GPU cannot normalize embeddings; use --device cpu");
-  }
   if (const uint32_t dim = config.Largest<Attention>(&Attention::head_dim); dim > kMaxGpuHeadDim) {
     return Unimplemented(
         "a GPU computes heads of at most {} dimensions, not of {}; use --device cpu",
         kMaxGpuHeadDim, dim);
   }
-  if (layout.group_count() > gpu::kMaxGpuKvGroups) {
+  const auto key_dim = [](const auto& kind) { return kind.heads.key_dim; };
+  const uint32_t rows =
+      std::max(config.Largest<DeltaRule>(key_dim), config.Largest<Mamba2>(key_dim));
+  if (rows > gpu::kMaxGpuKeyDim) {
     return Unimplemented(
-        "the layers of this model keep KV in {} different shapes, and a GPU supports {}; use "
-        "--device cpu",
-        layout.group_count(), gpu::kMaxGpuKvGroups);
+        "a GPU computes recurrent states of at most {} rows, not of {}; use --device cpu",
+        gpu::kMaxGpuKeyDim, rows);
   }
   return OkStatus();
 }

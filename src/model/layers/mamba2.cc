@@ -3,7 +3,7 @@
 namespace kvasir {
 
 Status Mamba2::Check(uint32_t /*context_length*/) const {
-  KV_RETURN_IF_ERROR(heads.Check());
+  KV_RETURN_IF_ERROR(CheckHeads(heads));
   return CheckTaps(taps);
 }
 

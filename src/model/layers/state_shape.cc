@@ -2,7 +2,8 @@
 
 namespace kvasir {
 
-Status StateHeads::Check() const {
+Status CheckHeads(const StateHeads& heads) {
+  const auto [count, dim, key_count, key_dim] = heads;
   if (count == 0 || key_count == 0 || count % key_count != 0) {
     return InvalidArgument("{} recurrent heads are not a multiple of {} heads of keys", count,
                            key_count);
@@ -17,7 +18,7 @@ Status StateHeads::Check() const {
     return InvalidArgument("{} recurrent heads of {} with their keys and queries are wider than {}",
                            count, dim, kMaxWidth);
   }
-  return CheckWidth("width of all recurrent heads", width());
+  return CheckWidth("width of all recurrent heads", heads.width());
 }
 
 Status CheckTaps(uint32_t taps) {

@@ -1,63 +1,17 @@
-// StateShape: what a recurrent part keeps of the tokens before, in place of KV.
-//
-// Every such part has a causal convolution over each of its channels, whose last inputs it keeps.
-// The delta rule and Mamba-2 also have a matrix [key_dim][head_dim] for each head
-// (kernels/recurrent/recurrent.h). Several heads may share their keys and queries.
-//
-// A state is, in float32: the matrices in the order of their heads, each as strips of up to 32
-// columns; then the inputs of the last taps - 1 tokens, the oldest first. A token's *record* is all
-// that is needed to apply the token to a state again: the convolution's input, then the keys, the
-// updates and the decays. Stores hold these bytes of states, so a change needs a new
-// StateLayout::version.
+// Which shapes of states (kernels/recurrent/state_shape.h) the kernels can compute.
 #ifndef KVASIR_MODEL_LAYERS_STATE_SHAPE_H_
 #define KVASIR_MODEL_LAYERS_STATE_SHAPE_H_
 
-#include <cstddef>
 #include <cstdint>
 
 #include "base/status.h"
-#include "kernels/recurrent/strip.h"
+#include "kernels/recurrent/state_shape.h"
 #include "model/layers/statements.h"
 
 namespace kvasir {
 
-inline constexpr uint32_t kMaxTaps = 16;  // The newest inputs reach back at least so far.
-inline constexpr uint32_t kMaxStateKeyDim = 1024;
-
-// The matrices of a part; all zero if it has none.
-struct StateHeads {
-  uint32_t count = 0;  // A multiple of key_count.
-  uint32_t dim = 0;
-  uint32_t key_count = 0;
-  uint32_t key_dim = 0;
-
-  uint32_t width() const { return count * dim; }
-  uint32_t key_width() const { return key_count * key_dim; }
-  // Queries, keys and values all pass through the convolution.
-  uint32_t channels() const { return width() + 2 * key_width(); }
-  // Room for one number of each head, in whole cache lines.
-  uint32_t padded_count() const { return (count + kStateStep - 1) / kStateStep * kStateStep; }
-
-  // Fails unless the kernels can compute these heads. The sizes above REQUIRE that.
-  Status Check() const;
-};
-
-struct StateShape {
-  uint32_t channels = 0;
-  uint32_t taps = 0;  // Tokens that the convolution sees, the newest included.
-  StateHeads heads = {};
-
-  // Offsets and sizes in floats, all multiples of 16.
-  size_t history_offset() const { return size_t{heads.width()} * heads.key_dim; }
-  size_t state_floats() const { return history_offset() + size_t{taps - 1} * channels; }
-  uint32_t keys_offset() const { return channels; }
-  uint32_t updates_offset() const { return keys_offset() + heads.key_width(); }
-  uint32_t decays_offset() const { return updates_offset() + heads.width(); }
-  uint32_t record_floats() const { return decays_offset() + heads.padded_count(); }
-
-  // Multiply-accumulates of the convolution and the matrices for one token.
-  uint64_t macs() const { return uint64_t{taps} * channels + 3 * history_offset(); }
-};
+// The sizes that follow from `heads` REQUIRE that this passes.
+Status CheckHeads(const StateHeads& heads);
 
 // Fails unless a convolution may see so many tokens.
 Status CheckTaps(uint32_t taps);

@@ -360,6 +360,8 @@ class ModelOpener {
     const Status status = config.ok() ? CheckDraftContext(*config) : config.status();
     if (!status.ok()) return draft->Explain(status);
     options_.draft = std::make_shared<const ModelConfig>(*std::move(config));
+    options_.draft_outline =
+        std::make_shared<const Weights>(Weights::Outline(draft->gguf(), *options_.draft));
     opened_.draft_source = std::move(draft);
     return OkStatus();
   }

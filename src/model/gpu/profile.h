@@ -1,0 +1,17 @@
+// The profile of a GPU, which follows from its driver's numbers.
+#ifndef KVASIR_MODEL_GPU_PROFILE_H_
+#define KVASIR_MODEL_GPU_PROFILE_H_
+
+#include "gpu/card.h"
+#include "model/device_profile.h"
+
+namespace kvasir {
+
+// Its usual step launches some hundred kernels, and reads 8 GB.
+inline DeviceProfile ProfileOf(const gpu::Card& card) {
+  return {card.bytes_per_us, card.macs_per_us, 1'000 + 8e9 / card.bytes_per_us};
+}
+
+}  // namespace kvasir
+
+#endif  // KVASIR_MODEL_GPU_PROFILE_H_
