@@ -82,13 +82,13 @@ StatusOr<std::unique_ptr<Answerer>> Answerer::Open(ModelFlags& flags, Speculatio
   ShareOneHeap();
   StoreOpener stores(disk);
   stores.host_memory = "off";
-  KV_RETURN_IF_ERROR(stores.Prepare(flags.device, flags.strategy()));
+  KV_RETURN_IF_ERROR(stores.Prepare(flags));
   KV_RETURN_IF_ERROR(FetchWithDraft(flags, speculate));
   stores.NameModel(flags);
   OpenNeeds needs = speculate.Needs();
   needs.thread_count = 1;
   needs.takes_long_steps = true;
-  needs.has_stores = stores.has_stores(flags.device);
+  needs.has_stores = stores.has_stores(flags.gpu().has_value());
   if (needs.has_stores) needs.held_prefixes = StoreLoader::kMaxLoading;
   needs.check_layout = [&stores](const KvLayout& layout) { return stores.CheckSizes(layout); };
   std::unique_ptr<Answerer> answerer(new Answerer());

@@ -7,6 +7,7 @@
 #include "io/file_limit.h"
 #include "io/signals.h"
 #include "server/flags/listen_access.h"
+#include "server/model/model_flags.h"
 #include "server/store_opener.h"
 
 namespace kvasir {
@@ -79,7 +80,7 @@ class GatewayCommand : public Command {
     }
     // With etcd, this would change the copies of the whole cluster.
     if (!has_etcd && values_.copies != 0) nodes_.copies = values_.copies;
-    KV_RETURN_IF_ERROR(nodes_.Prepare("cpu", KvStrategy::kPaged));
+    KV_RETURN_IF_ERROR(nodes_.Prepare(ModelSettings()));
     KV_ASSIGN_OR_RETURN(values_.nodes, nodes_.RemoteMembers());
     values_.key = nodes_.key;
     return OkStatus();

@@ -38,6 +38,7 @@ class InspectCommand : public Command {
     AddKvType(options, &kv_type_);
     encoder_.off = false;
     AddEncoderOptions(options, encoder_);
+    AddDevice(options, &device_);
     AddAvailableMemory(options, &available_memory_);
     options.AddFlag("--json", &json_, "Print one JSON object");
   }
@@ -111,6 +112,7 @@ class InspectCommand : public Command {
     ModelFlags flags;
     static_cast<ModelPath&>(flags) = model_;
     flags.available_memory = available_memory_;
+    flags.device = device_;
     flags.fast = fast_;
     flags.kv_type = kv_type_;
     flags.encoder_flags = encoder_;
@@ -119,6 +121,7 @@ class InspectCommand : public Command {
     report.fit = FitOf(planned, report);
     if (!planned.ok()) return;
     const MemoryPlan& plan = planned->plan;
+    report.device = planned->device.Text();
     report.memory_plan = plan.Text();
     for (const MemoryPlan::Part& part : plan.parts()) report.memory_bytes[part.key] = part.bytes;
     report.memory_bytes["total_bytes"] = plan.total_bytes();
@@ -178,6 +181,7 @@ class InspectCommand : public Command {
   EncoderFlags encoder_;
   std::string models_dir_;
   std::string available_memory_;
+  std::string device_;
   std::string kv_type_;
   bool fast_ = false;
   bool json_ = false;

@@ -20,6 +20,7 @@
 #include "launch/endpoint.h"
 #include "route/load_watch.h"
 #include "route/metric_samples.h"
+#include "server/model/device_choice.h"
 #include "wire/profile.h"
 
 namespace kvasir {
@@ -115,6 +116,16 @@ Json DraftsIn(std::string_view metrics) {
   return entries;
 }
 
+Json DevicesIn(std::string_view metrics) {
+  Json entries = Json::array();
+  for (const GaugeSample& sample : SamplesOf(metrics, "kvasir_device_info")) {
+    entries.push_back({{"name", LabelOfSample(sample, "model")},
+                       {"device", LabelOfSample(sample, "device")},
+                       {"reason", LabelOfSample(sample, "reason")}});
+  }
+  return entries;
+}
+
 // The server itself comes first. Empty if it has no stages.
 Json StagesIn(std::string_view metrics) {
   Json entries = Json::array();
@@ -203,13 +214,17 @@ std::string LinesOfDocuments(std::string_view metrics) {
   return lines;
 }
 
-// Prints the lines that name the draft models, and say how full the server is.
+// Prints the lines that name the devices and draft models, and say how full the server is.
 void PrintCondition(std::string_view metrics) {
   const auto whose = [](const Json& entry) {
     const std::string name = TextMember(entry, "name");
     return name.empty() ? "" : " of " + WithEscapedControls(name);
   };
   std::string lines = LinesOfDocuments(metrics);
+  for (const Json& entry : DevicesIn(metrics)) {
+    const DeviceChoice choice = {TextMember(entry, "device"), TextMember(entry, "reason")};
+    lines += fmt::format("device{}: {}\n", whose(entry), WithEscapedControls(choice.Text()));
+  }
   for (const Json& entry : DraftsIn(metrics)) {
     lines += fmt::format("draft model{}: {}\n", whose(entry),
                          WithEscapedControls(TextMember(entry, "draft")));
@@ -278,6 +293,7 @@ class PsCommand : public Command {
                                  {"utilization", UtilizationsIn(metrics)},
                                  {"speed_goals", SpeedGoalsIn(metrics)},
                                  {"refused", CountRefusals(metrics)},
+                                 {"devices", DevicesIn(metrics)},
                                  {"drafts", DraftsIn(metrics)},
                                  {"stages", StagesIn(metrics)},
                                  {"recent", request_list->value("recent", Json::array())}}));

@@ -62,7 +62,8 @@ class PullCommand : public Command {
     options_.idle_timeout = std::chrono::seconds(timeout_s_);
     KV_ASSIGN_OR_RETURN(const ModelPath model, PullModel(options_, quiet_, WithoutType::kQuantized,
                                                          {.encoder = !no_encoder_, .head = true}));
-    if (draft_ != "off") KV_RETURN_IF_ERROR(FetchDefaultDraft(model, models_dir_, quiet_));
+    if (draft_ != "off")
+      KV_RETURN_IF_ERROR(FetchDefaultDraft(model, models_dir_, DeviceProfile(), quiet_));
     PrintOut("{}\n", model.path);
     return kExitOk;
   }

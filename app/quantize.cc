@@ -182,6 +182,7 @@ class QuantizeCommand : public Command {
                                    const char* when) const {
     ModelFlags flags = flags_;
     static_cast<ModelPath&>(flags) = path;
+    flags.device = "cpu";
     flags.context_tokens = kCheckWindow;
     OpenNeeds needs;
     needs.max_rows = kCheckRows;

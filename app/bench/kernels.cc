@@ -290,7 +290,7 @@ class BenchKernelsCommand : public Command {
                                kMaxValues);
       }
     }
-    if (flags_.device != "cpu") return RunOnGpu(formats, shapes, row_counts, memory);
+    if (flags_.gpu().has_value()) return RunOnGpu(formats, shapes, row_counts, memory);
     if (Wants("products") && !AnyShapeFits(formats, shapes)) {
       return InvalidArgument("--shape: no shape has a whole number of blocks of the formats");
     }
@@ -357,7 +357,7 @@ class BenchKernelsCommand : public Command {
   StatusOr<int> RunOnGpu(const std::vector<WeightFormat>& formats, const std::vector<Shape>& shapes,
                          const std::vector<uint32_t>& row_counts, size_t memory) {
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<gpu::Device> device,
-                        gpu::Device::Open(*DeviceFromName(flags_.device)));
+                        gpu::Device::Open(*flags_.gpu()));
     KV_ASSIGN_OR_RETURN(limits_, MeasureGpuLimits(*device, memory));
     std::vector<Measurement> results;
     for (const WeightFormat format : formats) {
@@ -480,7 +480,7 @@ class BenchKernelsCommand : public Command {
     for (const Measurement& m : results) {
       const double peak = m.peak_share;
       const bool is_avx512 =
-          flags_.device == "cpu" && (ActiveIsa() == Isa::kAvx512 || ActiveIsa() == Isa::kAmx);
+          !flags_.gpu().has_value() && (ActiveIsa() == Isa::kAvx512 || ActiveIsa() == Isa::kAmx);
       const double ceiling = is_avx512 ? peak / Ceiling(m.format) : 0.0;
       PrintOut(
           "{:<8}{:>7} x {:<10}{:>5}{:>11.1f}{:>7.0f} %{:>10} %{:>9.1f}{:>9.0f} %  +-{:.0f} %{}\n",

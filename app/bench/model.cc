@@ -199,7 +199,7 @@ class BenchModelCommand : public Command {
   }
 
   StatusOr<int> RunGuessing() {
-    if (flags_.device != "cpu") return InvalidArgument("--guessing works on the CPU only");
+    if (flags_.gpu().has_value()) return InvalidArgument("--guessing works on the CPU only");
     if (!draft_.path.empty()) KV_RETURN_IF_ERROR(FetchModelToLoad(&draft_, flags_.models_dir));
     const GuessingLoad load{prefill_tokens_, context_, repeats_};
     OpenNeeds needs;

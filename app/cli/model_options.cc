@@ -10,8 +10,8 @@ namespace kvasir {
 namespace {
 
 std::string DeviceProblem(const std::string& text) {
-  if (text == "cpu" || text == "gpu" || text == "simulated") return {};
-  return "must be cpu, gpu or simulated, is " + text;
+  if (text == "cpu" || text == "gpu" || text == "auto" || text == "simulated") return {};
+  return "must be cpu, gpu, auto or simulated, is " + text;
 }
 
 std::string NumaProblem(const std::string& text) {
@@ -114,10 +114,10 @@ void AddModelPath(Options& options, std::string* path, std::string* models_dir) 
 void AddDevice(Options& options, std::string* name) {
   options
       .Add("--device", name,
-           "Device: cpu, gpu (NVIDIA), or simulated (the GPU's code on the CPU, for tests)")
+           "Device: cpu (the default), gpu (NVIDIA), auto (the GPU if the model runs and fits "
+           "there), or simulated (the GPU's code on the CPU, for tests)")
       .Type("NAME")
       .Check(DeviceProblem)
-      .ShowDefault()
       .Group("Machine");
 }
 

@@ -60,6 +60,7 @@ struct ServedModel {
   NextTurns* next_turns = nullptr;               // Null: the server does not read ahead.
   MediaFetcher* media = nullptr;                 // Null: the server fetches no images.
   const Clock* clock = nullptr;                  // The engine's; deadlines are on it.
+  std::string device, device_reason;             // As in DeviceChoice.
   std::string draft_name;                        // Empty without a draft model.
   std::function<void(PrometheusText*)> append_stage_metrics;  // Empty without stages.
   // The name of the empty prefix for a salt. Requests share KV only if this name is the same.

@@ -141,6 +141,10 @@ std::string ApiService::MetricsText(const std::optional<std::string>& only_key,
       more.Begin("kvasir_draft_model_info", MetricType::kGauge, "The draft model; always 1");
       more.Sample(1, {{"draft", served->draft_name}});
     }
+    if (!served->device.empty()) {
+      more.Begin("kvasir_device_info", MetricType::kGauge, "What --device has chosen; always 1");
+      more.Sample(1, {{"device", served->device}, {"reason", served->device_reason}});
+    }
     if (served->append_stage_metrics) served->append_stage_metrics(&more);
   }
   metrics_.keys().AppendTo("kvasir_api_key", keys_.ListedNames(), only_key, &more);

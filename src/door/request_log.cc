@@ -35,7 +35,7 @@ const char* NameOf(RequestEnd end) {
       return "no_memory";
     case RequestEnd::kNotFinite:
       return "not_finite";
-    case RequestEnd::kStageFailed:
+    case RequestEnd::kRunnerFailed:
       return "stage_failed";
   }
   return "?";

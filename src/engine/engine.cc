@@ -228,7 +228,7 @@ void Engine::Abandon() {
   questions_.clear();
   for (const auto& [id, stream] : std::exchange(streams_, {})) {
     RequestSummary summary = scheduler_->SummarySoFar(id, clock_.Now());
-    summary.end = RequestEnd::kStageFailed;
+    summary.end = RequestEnd::kRunnerFailed;
     if (stream->PushEnd(summary)) stream->Wake();
   }
   waker_.reset();

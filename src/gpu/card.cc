@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/start_thread.h"
 #include "gpu/driver.h"
 #include "gpu/ptx.h"
 
@@ -27,7 +28,7 @@ StatusOr<const Driver*> DriverOf(DeviceKind kind) {
       "this kvasir was built without the GPU's code; run `./dev build release kvasir`, or use "
       "--device cpu");
 #else
-  if (kind == DeviceKind::kSimulated) return &SimulatedDriver();
+  if (kind == DeviceKind::kSimulated || TestCardFile() != nullptr) return &SimulatedDriver();
   if (HasPtx()) return LoadDriver();
   return MakeStatus(StatusCode::kUnavailable,
                     "this kvasir was built without GPU kernels, because clang was missing; "
@@ -47,6 +48,7 @@ Status Unusable(const Driver& driver, const Card& card, int error) {
 }
 
 StatusOr<Card> Card::Find(const Driver& driver) {
+  const NoSignals no_signals;  // The driver starts threads.
   int count = 0;
   int error = driver.cuInit(0);
   if (error == 0) error = driver.cuDeviceGetCount(&count);

@@ -122,8 +122,14 @@ const Driver& Device::driver() const {
 
 void Device::Check(int error, const char* what) const {
   if (error == 0) return;
-  WriteLastWords({"kvasir: ", what, " failed on ", name(), ": ", ErrorText(*driver_, error), "\n"});
-  std::abort();
+  std::call_once(failing_, [&] {
+    failure_ =
+        Unavailable(fmt::format("{} failed on {}: {}", what, name(), ErrorText(*driver_, error)));
+    has_failed_ = true;
+  });
+  if (!exits_on_failure_) return;
+  WriteLastWords({"kvasir: ", MessageOf(failure_), "; check `nvidia-smi`, or use --device cpu\n"});
+  std::quick_exit(EXIT_FAILURE);
 }
 
 size_t Device::free_bytes() const {
@@ -212,7 +218,7 @@ void Device::MarkCopiesAside(Mark& mark) {
 bool Device::HasPassed(const Mark& mark) const {
   const int error = driver().cuEventQuery(mark.get());
   if (error != kNotReady) Check(error, "a copy");
-  return error == 0;
+  return error == 0 && !has_failed();
 }
 
 void Device::LaunchBytes(const KernelCode& kernel, Grid grid, const void* params) {

@@ -5,16 +5,18 @@
 //
 // Launch and Copy put work into a queue and return at once; the device does it in that order, and
 // Synchronize waits until all of it is done. A Graph is a recorded part of that queue: launching it costs
-// the driver far less than launching its kernels one by one. An error of the driver after Open (a lost
-// device, for example) stops the process.
-// Thread: one at a time, any.
+// the driver far less than launching its kernels one by one. After an error of the driver,
+// such as a lost device, no result can be trusted. So by default it ends the process.
+// Thread: one at a time, any; has_failed and failure: any.
 #ifndef KVASIR_GPU_DEVICE_H_
 #define KVASIR_GPU_DEVICE_H_
 
+#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <map>
 #include <memory>
+#include <mutex>
 #include <optional>
 #include <set>
 #include <span>
@@ -66,6 +68,11 @@ class Device {
   size_t free_bytes() const;  // On an integrated GPU, the page cache counts as used.
   uint32_t multiprocessor_count() const { return card_.multiprocessor_count; }
   uint32_t max_shared_bytes() const { return card_.max_shared_bytes; }
+
+  // If false, the caller must ask has_failed() before it uses a result. No copy ends after a failure.
+  void set_exits_on_failure(bool exits) { exits_on_failure_ = exits; }
+  bool has_failed() const { return has_failed_.load(); }
+  Status failure() const { return has_failed() ? failure_ : OkStatus(); }
 
   // The driver compiles only the kernels that are asked for. Each can be launched after the next
   // call of CompileKernels, which returns kUnavailable with the remedy if the driver fails.
@@ -162,6 +169,10 @@ class Device {
 
   const Driver* driver_ = nullptr;
   Card card_;
+  bool exits_on_failure_ = true;
+  mutable std::once_flag failing_;
+  mutable Status failure_;  // The first one. It is written before has_failed_.
+  mutable std::atomic<bool> has_failed_ = false;
   void* context_ = nullptr;
   void* stream_ = nullptr;
   void* copy_stream_ = nullptr;

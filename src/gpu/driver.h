@@ -10,6 +10,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <cstdlib>
 
 #include "base/status.h"
 
@@ -107,6 +108,10 @@ struct Driver {
 // kUnavailable if there is no driver, or one that lacks a function.
 StatusOr<const Driver*> LoadDriver();
 const Driver& SimulatedDriver();
+
+// For tests of whole programs. If KVASIR_TEST_GPU names a file, the simulated GPU takes the place of NVIDIA's,
+// as a card with as many MiB free as the file says. The card is lost when the file is deleted.
+inline const char* TestCardFile() { return std::getenv("KVASIR_TEST_GPU"); }
 
 }  // namespace kvasir::gpu
 

@@ -7,6 +7,7 @@
 #include <cstdlib>
 #include <cstring>
 #include <deque>
+#include <fstream>
 #include <functional>
 #include <memory>
 #include <utility>
@@ -24,6 +25,7 @@ namespace {
 constexpr int kInvalidValue = 1;
 constexpr int kInvalidContext = 201;
 constexpr int kNotFound = 500;
+constexpr int kLaunchFailed = 719;
 
 // As with the real driver, a thread can do nothing before it has set a context.
 thread_local void* current_context = nullptr;
@@ -66,6 +68,7 @@ int Put(void* to, Work work) {
 }
 
 int Finish(void* stream) {
+  if (TestCardFile() != nullptr && !std::ifstream(TestCardFile())) return kLaunchFailed;
   static_cast<Stream*>(stream)->DoUntil(static_cast<Stream*>(stream)->end());
   return 0;
 }
@@ -73,6 +76,8 @@ int Finish(void* stream) {
 int GetMemory(size_t* free, size_t* total) {
   *free = *total =
       static_cast<size_t>(sysconf(_SC_PHYS_PAGES)) * static_cast<size_t>(sysconf(_SC_PAGESIZE));
+  if (size_t mib = 0; TestCardFile() != nullptr && std::ifstream(TestCardFile()) >> mib)
+    *free = mib << 20;
   return 0;
 }
 
@@ -94,7 +99,7 @@ int GetFunction(void** function, void* module, const char* name) {
 }
 
 int GetAttribute(int* value, int attribute, int /*device*/) {
-  *value = attribute == kIntegrated            ? 1
+  *value = attribute == kIntegrated            ? static_cast<int>(TestCardFile() == nullptr)
            : attribute == kMultiprocessorCount ? 4
            : attribute == kKilohertz           ? 50'000
            : attribute == kMajorCapability     ? 8

@@ -16,8 +16,8 @@ namespace kvasir {
 struct DeviceProfile {
   double bytes_per_us = 6'250;  // Of its memory.
   double macs_per_us = 50'000;  // In int8 matrix multiplications.
-  double step_us =
-      12'500;  // What a step takes at least, for a model of the size that suits the device.
+  double launch_us = 0;         // What a step takes even if its model is tiny.
+  double usual_bytes = 80e6;    // What a step reads at least, in a model that suits the device.
 
   // Reading a weight takes as long as so many multiply-accumulates. So up to about as many rows, a step
   // costs little more than one of a single row.
@@ -26,9 +26,10 @@ struct DeviceProfile {
   uint32_t max_batch() const {
     return std::clamp(std::bit_ceil(static_cast<uint32_t>(macs_per_read())), 32U, 256U);
   }
-  uint32_t max_rows() const { return std::max(8 * max_batch(), 512U); }
-  uint32_t max_queue() const { return max_rows(); }
+  uint32_t max_queue() const { return std::max(8 * max_batch(), 512U); }
   uint32_t max_connections() const { return 2 * max_queue(); }
+  // Of a step, beside a limit of `batch` sequences.
+  uint32_t MaxRows(uint32_t batch) const { return std::max({8 * max_batch(), 512U, batch}); }
   // Even a full batch has room for some draft tokens.
   uint32_t MaxLogitsRows(uint32_t batch) const { return std::max(batch + max_batch(), 64U); }
   // With more streams, the model's rows are no longer cheap enough for a draft model's guesses.
@@ -36,6 +37,7 @@ struct DeviceProfile {
 
   // The longest step of work that nobody waits for, and of one that is paced.
   TimeUs background_step_us() const {
+    const double step_us = launch_us + usual_bytes / bytes_per_us;
     return std::clamp(static_cast<TimeUs>(4 * step_us), TimeUs{10'000}, TimeUs{50'000});
   }
   TimeUs paced_step_us() const { return std::min(3 * background_step_us(), TimeUs{80'000}); }

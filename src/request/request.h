@@ -115,13 +115,13 @@ struct Prediction {
 
 // How a request ended. Each accepted request ends exactly once, after all of its tokens.
 enum class RequestEnd : uint8_t {
-  kFinished,     // Every choice has its finish reason.
-  kCancelled,    // By its client.
-  kTimedOut,     // Its deadline passed, in the queue or while it ran.
-  kShutDown,     // The engine stopped before it was done.
-  kNoMemory,     // The system refused the memory to decode or encode one of its images.
-  kNotFinite,    // The model has computed NaN or infinity in place of logits or an embedding.
-  kStageFailed,  // A process that computes some of the model's layers is gone.
+  kFinished,      // Every choice has its finish reason.
+  kCancelled,     // By its client.
+  kTimedOut,      // Its deadline passed, in the queue or while it ran.
+  kShutDown,      // The engine stopped before it was done.
+  kNoMemory,      // The system refused the memory to decode or encode one of its images.
+  kNotFinite,     // The model has computed NaN or infinity in place of logits or an embedding.
+  kRunnerFailed,  // The GPU is lost, or a process that computes some of the model's layers.
 };
 
 // Tokens whose KV came from a store, by its kind.

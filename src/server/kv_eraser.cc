@@ -82,7 +82,7 @@ StatusOr<KvErasure> BeginErasure(const ParentLink& link, std::span<BlockStore* c
 Status EraseSavedKv(const ParentLink& link) {
   const ModelFlags& flags = link.config.model;
   StoreOpener stores(link.config.stores);
-  KV_RETURN_IF_ERROR(stores.Prepare(flags.device, flags.strategy()));
+  KV_RETURN_IF_ERROR(stores.Prepare(flags));
   if (!stores.disk_absence().empty()) {
     const UnconfirmedDrop drop = {stores.DiskDirectory(), stores.disk_absence(),
                                   /*will_retry=*/false};
@@ -112,7 +112,7 @@ Status EraseSavedKv(const ParentLink& link) {
 Status FinishClears(const ParentLink& link) {
   const ModelFlags& flags = link.config.model;
   StoreOpener stores(link.config.stores);
-  KV_RETURN_IF_ERROR(stores.Prepare(flags.device, flags.strategy()));
+  KV_RETURN_IF_ERROR(stores.Prepare(flags));
   if (!stores.disk_absence().empty()) stores.disk = "off";  // Its marks return with it.
   KV_ASSIGN_OR_RETURN(OpenedStores opened, stores.OpenToErase());
   const auto is_busy = [](BlockStore* store) {

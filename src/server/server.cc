@@ -229,7 +229,7 @@ Status Server::LoadEngine(ServedModel* served) {
   const ModelFlags& flags = config_.model;
   opener_.available_memory = flags.available_memory;
   opener_.NameModel(flags, config_.served_names.front());
-  KV_RETURN_IF_ERROR(opener_.Prepare(flags.device, flags.strategy()));
+  KV_RETURN_IF_ERROR(opener_.Prepare(flags));
   OpenNeeds needs = config_.Needs(parent_ != nullptr);
   needs.check_layout = [this](const KvLayout& layout) { return opener_.CheckSizes(layout); };
   if (parent_ != nullptr) {
@@ -263,18 +263,22 @@ StatusOr<OpenedModel> Server::OpenWithStages(OpenNeeds needs) {
     return stages_.get();
   };
   StatusOr<OpenedModel> opened = OpenModelOrEarlier(config_.model, needs);
-  KV_RETURN_IF_ERROR(stage_failure());
+  KV_RETURN_IF_ERROR(runner_failure());
   return opened;
 }
 
-Status Server::stage_failure() const {
-  return stages_ != nullptr ? stages_->failure() : OkStatus();
+Status Server::runner_failure() const {
+  if (stages_ != nullptr) return stages_->failure();
+  const gpu::Device* const gpu = opened_.model != nullptr ? opened_.model->gpu() : nullptr;
+  return gpu != nullptr ? gpu->failure() : OkStatus();
 }
 
 void Server::FinishDescription(ServedModel* served) const {
   served->card = CardOf(*opened_.source, served->chat_template, served->spare_template.get(),
                         config_, &served->text->sampling());
   served->draft_name = RepairUtf8(opened_.plan.draft_name);
+  served->device = opened_.device.name;
+  served->device_reason = RepairUtf8(opened_.device.reason);
   served->fingerprint =
       fmt::format("kvasir-{}-{}", KVASIR_VERSION, ToHex(served->root("")).substr(0, 8));
   served->truncates = config_.truncation == "auto";
@@ -302,11 +306,12 @@ Status Server::ServeEncoder(ServedModel* served) {
 
 Status Server::ServeDecoder(ServedModel* served) {
   LoadedModel& model = *opened_.model;
+  if (model.gpu() != nullptr) model.gpu()->set_exits_on_failure(false);
   KV_ASSIGN_OR_RETURN(stores_,
                       opener_.Open(model.kv(), model.gpu(), config_.model.kv_evict == "lfu",
                                    opened_.plan.buffer_bytes));
-  auto engine = AssembleEngine(model, opened_.plan, config_.Scheduling(), stores_.pointers(),
-                               stores_.buffers, clock_);
+  auto engine = AssembleEngine(model, opened_.plan, config_.Scheduling(model.runner()),
+                               stores_.pointers(), stores_.buffers, clock_);
   Engine& decoder = *engine;
   engine_ = std::move(engine);
   const auto hosts =
@@ -405,7 +410,7 @@ void Server::Run(FileWatch& files) {
   DiskCalls model_disk(kModelDiskPatienceUs);
   const auto source = std::make_shared<std::optional<SourceWatch>>(
       std::in_place, config_.model, ModelsFolder(config_.model.models_dir));
-  while (!SignalWithin(FileWatch::kTurn) && stage_failure().ok()) {
+  while (!SignalWithin(FileWatch::kTurn) && runner_failure().ok()) {
     files.Poll();
     prompt_watch.Poll(clock_.Now());
     StoreReplies none;
@@ -431,7 +436,7 @@ void Server::Drain(std::optional<Announcement>& announcement, const std::future<
   for (const auto& library : libraries_) library->Stop();
   if (media_ != nullptr) media_->Stop();
   announcement.reset();
-  if (const Status failure = stage_failure(); !failure.ok()) {
+  if (const Status failure = runner_failure(); !failure.ok()) {
     LogLine(fmt::format("{}; all requests end, and the server stops", MessageOf(failure)));
     engine_->Stop(/*drain=*/false);
   } else if (parent_ == nullptr) {
@@ -497,7 +502,7 @@ void Server::Close() {
   while (!HasEnded(closer)) {
     if (SignalWithin(std::chrono::milliseconds(2)) || std::chrono::steady_clock::now() > deadline) {
       PrintError("kvasir: stopped before all KV was saved\n");
-      std::quick_exit(stage_failure().ok() ? kExitOk : kExitFailure);
+      std::quick_exit(runner_failure().ok() ? kExitOk : kExitFailure);
     }
   }
 }
@@ -511,7 +516,7 @@ Status RunChild(const ParentLink& link) {
   KV_RETURN_IF_ERROR(server.Load());
   server.Run(files);
   server.Close();
-  return OkStatus();
+  return server.runner_failure();
 }
 
 }  // namespace kvasir

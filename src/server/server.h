@@ -31,12 +31,12 @@ class Server {
   // Blocks the signals, and answers 503 until the model is loaded.
   Status Listen(const ClientAccess& access);
   Status Load();
-  // Serves until a signal, or until a stage fails. Then lets running requests end, or move to other servers.
+  // Serves until a signal, or until a stage or the GPU fails. Then lets running requests end, or move to other servers.
   void Run(FileWatch& files);
   // Saves the KV, the pins and the responses that are left.
   void Close();
-  // Why Run has ended, if that was a stage's fault.
-  Status stage_failure() const;
+  // Why Run has ended, if that was the fault of a stage or the GPU.
+  Status runner_failure() const;
 
   ApiService& service() { return *service_; }
   const HttpServer& http() const { return *http_; }

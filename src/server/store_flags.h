@@ -66,8 +66,8 @@ struct StoreFlags {
   std::string disk_absence() const { return has_noted_disk() ? disk_at_start.absence() : ""; }
   // Where the clears wait that a store has not confirmed.
   MarkFolders mark_folders() const;
-  bool has_stores(const std::string& device) const {
-    return disk != "off" || remote.has_value() || (device != "cpu" && host_memory != "off");
+  bool has_stores(bool has_gpu) const {
+    return disk != "off" || remote.has_value() || (has_gpu && host_memory != "off");
   }
   bool has_bucket() const { return remote.has_value() && SchemeOf(*remote) == "s3"; }
   // If so, a third of the plan's buffers is for blocks that wait for their upload.

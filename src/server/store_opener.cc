@@ -100,8 +100,9 @@ Status StoreOpener::ReadSecrets() {
   return OkStatus();
 }
 
-Status StoreOpener::Prepare(const std::string& device, KvStrategy strategy) {
-  KV_RETURN_IF_ERROR(CheckHostMemory(device));
+Status StoreOpener::Prepare(const ModelSettings& model) {
+  const KvStrategy strategy = model.strategy();
+  KV_RETURN_IF_ERROR(CheckHostMemory(model.gpu().has_value()));
   KV_RETURN_IF_ERROR(ReadSecrets());
   const auto given = [](const std::string& text) { return text != "auto" && text != "off"; };
   const char* const wanted = remote.has_value()   ? "--kv-remote"
@@ -226,9 +227,9 @@ Status StoreOpener::CheckUrls() const {
                          names.size());
 }
 
-Status StoreOpener::CheckHostMemory(const std::string& device) const {
+Status StoreOpener::CheckHostMemory(bool has_gpu) const {
   if (host_memory == "auto" || host_memory == "off") return OkStatus();
-  if (device == "cpu") {
+  if (!has_gpu) {
     return InvalidArgument(
         "--kv-host-memory needs --device gpu; with --device cpu, all KV is in this machine's "
         "memory: give --kv-memory {}",

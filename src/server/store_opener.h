@@ -22,6 +22,7 @@
 namespace kvasir {
 
 struct ModelFlags;
+struct ModelSettings;
 
 // The clears that wait in these folders, for any store.
 size_t CountPendingClears(const MarkFolders& folders);
@@ -52,8 +53,8 @@ class StoreOpener : public StoreFlags {
   void NameModel(const ModelFlags& model, const std::string& served_name = "");
 
   // Does all that needs no model, so that mistakes show before it loads: reads keys and passwords,
-  // checks directory and addresses, and asks etcd or DNS. `device` is the value of --device.
-  Status Prepare(const std::string& device, KvStrategy strategy);
+  // checks directory and addresses, and asks etcd or DNS.
+  Status Prepare(const ModelSettings& model);
   // Refuses a size of memory or disk that holds no block. REQUIRES: Prepare has succeeded.
   Status CheckSizes(const KvLayout& layout) const;
   // Opens the stores for the KV of this cache. `gpu` is null if the CPU computes, and otherwise must
@@ -81,7 +82,7 @@ class StoreOpener : public StoreFlags {
   Status ReadSecrets();
   bool discovers_stores() const;
   StoreMap FixedMap() const;
-  Status CheckHostMemory(const std::string& device) const;
+  Status CheckHostMemory(bool has_gpu) const;
   Status CheckUrls() const;
   Status PrepareDisk();
   Status PrepareBucket();

@@ -102,9 +102,8 @@ class ImageFamiliesTest(ProgramTest):
 
     def test_a_model_that_cannot_have_its_encoder_starts_without_it(self):
         folder = self.folder("gemma3")
-        for flags, why in ((["--kv-type", "int4"], "int4"), (["--device", "simulated"], "device")):
-            with self.subTest(why), Server(folder, *flags, *SMALL) as server:
-                self.assert_blind(server, why)
+        with Server(folder, "--kv-type", "int4", *SMALL) as server:
+            self.assert_blind(server, "int4")
         # So little KV memory holds the windows for small steps, but not for a whole image.
         flags = ("--ctx", "1024", "--max-batch", "1", "--max-batch-tokens", "1")
         advice = self.fails("serve", str(folder), *flags, "--port", "0", "--no-mmproj", "--kv-memory", "1K", says="--kv-memory")

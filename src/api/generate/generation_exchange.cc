@@ -514,7 +514,7 @@ void GenerationExchange::Fail(const ApiError& error) {
   if (!open_) return call_.Fail(error);
   const HttpCork cork(*call_.exchange);
   // A stage's failure ends the requests before the server has begun to drain.
-  const bool is_leaving = call_.service.draining() || Total().end == RequestEnd::kStageFailed;
+  const bool is_leaving = call_.service.draining() || Total().end == RequestEnd::kRunnerFailed;
   if (is_framed() && is_leaving && error.status == ShuttingDown().status) {
     call_.exchange->OnDisconnect([self = shared_from_this()] {});  // Keeps the answer listed.
     delivery_->HandOver();
@@ -589,8 +589,9 @@ void GenerationExchange::Complete() {
   if (total.end == RequestEnd::kNoMemory) {
     return Fail(NotAvailable("The server has no memory to encode an image; try a smaller one"));
   }
-  if (total.end == RequestEnd::kStageFailed) {
-    return Fail(NotAvailable("A stage of this server has failed; retry once it has restarted"));
+  if (total.end == RequestEnd::kRunnerFailed) {
+    return Fail(
+        NotAvailable("The GPU or a stage of this server has failed; retry once it has restarted"));
   }
   if (total.end != RequestEnd::kFinished || !unsent_.empty()) return Fail(ShuttingDown());
   Explanation explanation = explain_ ? Explain(total) : Explanation();

@@ -29,6 +29,10 @@ SchedulerOptions SchedulerFor(const ModelRunner& runner) {
   options.max_batch = runner.limits().max_sequences;
   options.max_batch_tokens = runner.limits().max_rows;
   options.max_logits_rows = runner.limits().max_logits_rows;
+  const DeviceProfile device = runner.profile();
+  options.max_queue = device.max_queue();
+  options.step_target_us = device.paced_step_us();
+  options.background_step_us = device.background_step_us();
   return options;
 }
 

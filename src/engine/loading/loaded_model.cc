@@ -116,7 +116,15 @@ StatusOr<std::unique_ptr<LoadedModel>> LoadedModel::Load(GgufFile gguf,
                                         options.loading, model->text_->vectors());
   model->decisions_ =
       LoadDecisionHead(model->file_, model->config_, *model->weights_, model->text_->tokenizer());
-  if (model->gpu_ != nullptr) KV_RETURN_IF_ERROR(model->MoveWeightsToGpu(options));
+  if (gpu::Device* const gpu = model->gpu_.get()) {
+    gpu->set_exits_on_failure(false);  // The caller may still take the CPU.
+    const Status moved = model->MoveWeightsToGpu(options);
+    gpu->set_exits_on_failure(true);
+    if (gpu->has_failed())
+      return MakeStatus(StatusCode::kUnavailable, "{}; use --device cpu",
+                        MessageOf(gpu->failure()));
+    KV_RETURN_IF_ERROR(moved);
+  }
   KV_RETURN_IF_ERROR(model->CreateRunner(options));
   if (options.probes_weights) KV_RETURN_IF_ERROR(model->RefuseWeightsOfNaN());
   return model;

@@ -21,11 +21,13 @@ struct SchedulerOptions {
   uint32_t max_queue = 512;         // Waiting sequences; beyond that Submit refuses.
   uint32_t prefill_chunk = 0;       // Prompt rows in a step with running streams; 0: by cost.
   TimeUs step_target_us = 80'000;   // The time limit of a paced step (step_planner.h).
-  bool always_keep_pace = false;    // If false, steps are paced only beside a long prompt.
-  double min_speed = 0;             // The goal for each chat in tokens/s (speed_goal.h); 0: none.
-  TimeUs ageing_us = 5'000'000;     // Waiting this long is worth one level of priority.
-  TimeUs batch_wait_us = 0;         // When nothing runs: wait this long for more requests.
-  TimeUs store_wait_us = 0;         // Stores may take this much longer than computing.
+  // The length of a background request's step, for which a client's request may have to wait.
+  TimeUs background_step_us = 50'000;
+  bool always_keep_pace = false;  // If false, steps are paced only beside a long prompt.
+  double min_speed = 0;           // The goal for each chat in tokens/s (speed_goal.h); 0: none.
+  TimeUs ageing_us = 5'000'000;   // Waiting this long is worth one level of priority.
+  TimeUs batch_wait_us = 0;       // When nothing runs: wait this long for more requests.
+  TimeUs store_wait_us = 0;       // Stores may take this much longer than computing.
   Speculation speculate = Speculation::kOff;
   bool whole_images = false;  // A step must not end inside an image. The engine sets it.
   // A step without streams may exceed max_batch_tokens up to this, if it takes at most long_step_us.

@@ -98,6 +98,7 @@ struct ModelReport {
   std::optional<EncoderReport> encoder;
   std::string encoder_problem;
   // The memory plan of a server on this machine, in words and by part. The caller fills these in.
+  std::string device;  // With the reason for it. Empty: the CPU.
   std::string memory_plan;
   std::map<std::string, uint64_t> memory_bytes;
   std::optional<FitReport> fit;

@@ -386,6 +386,7 @@ std::string RenderText(const ModelReport& report, bool for_terminal) {
   } else if (!report.encoder_problem.empty()) {
     lines.Add("images", "disabled: " + Printable(report.encoder_problem));
   }
+  if (!report.device.empty()) lines.Add("device", report.device);
   if (!report.memory_plan.empty()) lines.Add("memory plan", report.memory_plan);
   if (report.fit.has_value())
     lines.Add("fits", FitText(*report.fit, !report.model_problem.empty()));
@@ -454,6 +455,7 @@ std::string RenderJson(const ModelReport& report) {
        report.tool_arguments.empty() ? Json(nullptr) : Json(report.tool_arguments)},
       {"template_choice",
        report.template_choice.empty() ? Json(nullptr) : Json(report.template_choice)},
+      {"device", report.device.empty() ? "CPU" : report.device},
       {"memory_plan", report.memory_bytes},
       {"fits", report.fit.has_value() ? Json(fits) : Json(nullptr)},
       {"context_tokens", fits ? Json(report.fit->context_tokens) : Json(nullptr)},

@@ -52,6 +52,7 @@ class DraftHead : public ModelRunner {
   const ModelConfig& config() const override { return model_.runner.config(); }
   const KvLayout& kv_layout() const override { return model_.runner.kv_layout(); }
   const StepLimits& limits() const override { return model_.runner.limits(); }
+  bool has_failed() const override { return model_.runner.has_failed(); }
   DeviceProfile profile() const override { return model_.runner.profile(); }
   void Run(const Batch& batch) override;
   Status CheckImages() const override { return model_.runner.CheckImages(); }

@@ -79,7 +79,7 @@ class Excerpt {
     for (const BlockId block : {BlockId{0}, BlockId{1}}) {
       cpu_->ReadKv(0, block, expected);
       gpu_->ReadKv(0, block, found);
-      while (gpu_->UnfinishedKvCopies() > 0) std::this_thread::yield();
+      while (gpu_->UnfinishedKvCopies() > 0 && !gpu_->has_failed()) std::this_thread::yield();
       is_right = is_right && found == expected;
     }
     return trial_.Judge(is_right);

@@ -7,9 +7,9 @@
 
 namespace kvasir {
 
-// Its usual step launches some hundred kernels, and reads 8 GB.
+// A step launches some hundred kernels.
 inline DeviceProfile ProfileOf(const gpu::Card& card) {
-  return {card.bytes_per_us, card.macs_per_us, 1'000 + 8e9 / card.bytes_per_us};
+  return {card.bytes_per_us, card.macs_per_us, /*launch_us=*/1'000, /*usual_bytes=*/8e9};
 }
 
 }  // namespace kvasir

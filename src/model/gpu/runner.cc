@@ -118,7 +118,7 @@ void GpuModelRunner::Run(const Batch& batch) {
   CountStep(batch);
   device_.Synchronize();
   kv_->EndStep();
-  units_.head.Finish(batch);
+  if (!has_failed()) units_.head.Finish(batch);
 }
 
 void GpuModelRunner::RunHalf(StepRowSet which, uint32_t rows) {

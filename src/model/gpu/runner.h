@@ -47,6 +47,7 @@ class GpuModelRunner : public ModelRunner {
   const ModelConfig& config() const override { return config_; }
   const KvLayout& kv_layout() const override { return kv_->layout(); }
   const StepLimits& limits() const override { return units_.step.limits(); }
+  bool has_failed() const override { return device_.has_failed(); }
   DeviceProfile profile() const override { return ProfileOf(device_.card()); }
   void Run(const Batch& batch) override;
   Status CheckImages() const override { return CheckImagesWith(config_, kv_layout()); }

@@ -17,7 +17,7 @@ StatusOr<AdapterPlan> AdapterPlan::Outline(const ModelFlags& flags, const ModelS
   const std::vector<AdapterPath>& paths = flags.adapters.fetched;
   AdapterPlan plan;
   if (paths.empty()) return plan;
-  if (const bool is_encoder = IsTextEncoder(base.gguf()); is_encoder || flags.device != "cpu") {
+  if (const bool is_encoder = IsTextEncoder(base.gguf()); is_encoder || flags.gpu().has_value()) {
     return Unimplemented("{}: {} cannot apply an adapter per request; {}", paths.front().Shown(),
                          is_encoder ? "an encoder" : "a GPU", kMergeAdvice);
   }

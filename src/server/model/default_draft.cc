@@ -48,9 +48,9 @@ std::string DefaultDraftPath(const std::string& models_dir) {
   return UnaskedDraftPath(models_dir);
 }
 
-bool WouldUseDefaultDraft(const ModelPath& path) {
+bool WouldUseDefaultDraft(const ModelPath& path, const DeviceProfile& device) {
   const StatusOr<std::unique_ptr<ModelSource>> model = ModelSource::Open(path);
-  if (!model.ok() || !GainsFromDefaultDraft(path, **model)) return false;
+  if (!model.ok() || !GainsFromDefaultDraft(path, **model, device)) return false;
   const StatusOr<HeadPlan> head = HeadPlan::Find(path, **model, nullptr, /*context_tokens=*/0);
   return head.ok() && head->file == nullptr;
 }
@@ -91,13 +91,17 @@ Status DownloadDefaultDraft(const std::string& models_dir, TimeUs max_us, bool q
 
 }  // namespace
 
-bool GainsFromDefaultDraft(const ModelPath& path, const ModelSource& model) {
+bool GainsFromDefaultDraft(const ModelPath& path, const ModelSource& model,
+                           const DeviceProfile& device) {
   const GgufFile& file = model.gguf();
   const bool can_chat =
       file.FindString("tokenizer.chat_template").has_value() || !path.preset.go_template.empty();
   if (!can_chat || IsMadeForVectors(file)) return false;
   const StatusOr<ModelConfig> config = ReadModelConfig(file);
-  return config.ok() && Weights::Outline(file, *config).step_bytes(/*rows=*/0) >= kMinDraftedBytes;
+  // A step of the model should last as long as four of the draft, which launches as many kernels.
+  const auto launch_bytes = static_cast<uint64_t>(device.launch_us * device.bytes_per_us);
+  return config.ok() && Weights::Outline(file, *config).step_bytes(/*rows=*/0) >=
+                            kMinDraftedBytes + 3 * launch_bytes;
 }
 
 StatusOr<std::unique_ptr<ModelSource>> OpenDefaultDraft(const std::string& models_dir) {
@@ -123,8 +127,10 @@ std::optional<LocalModel> ListedDefaultDraft(const std::string& models_dir) {
   return draft;
 }
 
-Status FetchDefaultDraft(const ModelPath& model, const std::string& models_dir, bool quiet) {
-  if (model.download_us == 0 || !WouldUseDefaultDraft(model) || OpenDefaultDraft(models_dir).ok())
+Status FetchDefaultDraft(const ModelPath& model, const std::string& models_dir,
+                         const DeviceProfile& device, bool quiet) {
+  if (model.download_us == 0 || !WouldUseDefaultDraft(model, device) ||
+      OpenDefaultDraft(models_dir).ok())
     return OkStatus();
   if (!quiet) {
     PrintError("also downloading {} ({:.0f} MB), a draft model that makes this one decode faster\n",

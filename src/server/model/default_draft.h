@@ -13,13 +13,15 @@
 #include "base/status.h"
 #include "catalog/catalog.h"
 #include "hub/model_source.h"
+#include "model/device_profile.h"
 
 namespace kvasir {
 
 inline constexpr const char* kDefaultDraft = "HuggingFaceTB/SmolLM2-135M-Instruct";
 
-// Whether it is a chat model that is large enough to gain. Its MTP head is not considered.
-bool GainsFromDefaultDraft(const ModelPath& path, const ModelSource& model);
+// Whether it is a chat model that is large enough to gain on `device`. Its MTP head is not considered.
+bool GainsFromDefaultDraft(const ModelPath& path, const ModelSource& model,
+                           const DeviceProfile& device);
 
 // Does not use the network. The error says how to get the draft.
 StatusOr<std::unique_ptr<ModelSource>> OpenDefaultDraft(const std::string& models_dir);
@@ -29,7 +31,8 @@ std::optional<LocalModel> ListedDefaultDraft(const std::string& models_dir);
 
 // Fetches the draft if `model` has just come from the hub and would use it. A hub that is much slower
 // than it was for the model is given up within seconds. Only Ctrl-C is an error.
-Status FetchDefaultDraft(const ModelPath& model, const std::string& models_dir, bool quiet);
+Status FetchDefaultDraft(const ModelPath& model, const std::string& models_dir,
+                         const DeviceProfile& device, bool quiet);
 
 }  // namespace kvasir
 

@@ -41,9 +41,9 @@ Status CheckMachineHolds(const char* flag, const std::string& text, uint64_t byt
       flag, text, MemoryBytes() >> 20, std::max<uint64_t>(1, AvailableMemoryBytes() / 2 >> 20));
 }
 
-std::optional<gpu::DeviceKind> DeviceFromName(std::string_view name) {
-  if (name == "cpu") return std::nullopt;
-  return name == "gpu" ? gpu::DeviceKind::kGpu : gpu::DeviceKind::kSimulated;
+std::optional<gpu::DeviceKind> ModelSettings::gpu() const {
+  if (device.empty() || device == "cpu") return std::nullopt;
+  return device == "simulated" ? gpu::DeviceKind::kSimulated : gpu::DeviceKind::kGpu;
 }
 
 Status CheckPooling(const ModelFlags& flags, const VectorSettings& vectors) {
@@ -72,7 +72,7 @@ StatusOr<int> ApplyMachineFlags(const ModelFlags& flags) {
 }
 
 StatusOr<std::unique_ptr<WorkerTeam>> StartTeam(const ModelFlags& flags, int thread_count) {
-  if (flags.numa == "off" || flags.device != "cpu" || thread_count == 1) {
+  if (flags.numa == "off" || flags.gpu().has_value() || thread_count == 1) {
     return WorkerTeam::Create(thread_count);
   }
   StatusOr<std::vector<NumaNode>> nodes =

@@ -18,14 +18,11 @@
 
 namespace kvasir {
 
-// For the value of --device; nullopt for the CPU.
-std::optional<gpu::DeviceKind> DeviceFromName(std::string_view name);
-
 struct ModelSettings {
   std::string models_dir;
-  std::string device = "cpu";
-  int threads = 0;  // 0: by the cores and the model.
-  std::string isa;  // Empty: the best this CPU has.
+  std::string device;  // Empty: it was not given, so the CPU computes.
+  int threads = 0;     // 0: by the cores and the model.
+  std::string isa;     // Empty: the best this CPU has.
   std::string numa = "auto";
   uint32_t context_tokens = 0;
   std::string cache_weights;     // A folder, "off", or empty for the default.
@@ -44,8 +41,8 @@ struct ModelSettings {
   uint64_t StatedBytesOr(uint64_t measured) const {
     return ParseByteSize(available_memory).value_or(measured);
   }
-  // The most tokens in a step, by default. A GPU reaches its speed only in long steps.
-  uint32_t step_tokens() const { return device == "gpu" ? 2048 : StepLimits().max_rows; }
+  // The GPU that `device` names, or may choose.
+  std::optional<gpu::DeviceKind> gpu() const;
   StatusOr<KvTypes> kv_types() const {
     return ParseKvTypes(!kv_type.empty() ? kv_type : fast ? "r8" : "f16");
   }

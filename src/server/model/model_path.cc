@@ -30,6 +30,7 @@
 #include "io/text_file.h"
 #include "model/config/encoders.h"
 #include "server/model/default_draft.h"
+#include "server/model/device_choice.h"
 #include "server/model/earlier_versions.h"
 #include "server/model/encoder_flags.h"
 #include "server/model/fetch_adapters.h"
@@ -601,10 +602,9 @@ Status FetchWithDraft(ModelFlags& model, SpeculationFlag& speculate) {
   ModelPath& draft = speculate.draft;
   if (!speculate.names_draft()) {
     const OpenNeeds needs = speculate.Needs();
-    const bool is_on_cpu = model.device == "cpu";
-    KV_RETURN_IF_ERROR(FetchWithEncoder(model, needs.own_head && is_on_cpu));
-    if (!needs.default_draft || !is_on_cpu) return OkStatus();
-    return FetchDefaultDraft(model, model.models_dir, /*quiet=*/false);
+    KV_RETURN_IF_ERROR(FetchWithEncoder(model, needs.own_head));
+    if (!needs.default_draft) return OkStatus();
+    return FetchDefaultDraft(model, model.models_dir, ExpectedProfile(model), /*quiet=*/false);
   }
   if (speculate.value() == Speculation::kOff) {
     return InvalidArgument("--draft does not go with --speculate off; leave one of them out");

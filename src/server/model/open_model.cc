@@ -13,8 +13,10 @@
 #include "catalog/replacement.h"
 #include "catalog/shard_set.h"
 #include "engine/draft/window_source.h"
+#include "engine/loading/gpu_room.h"
 #include "engine/loading/kv_size.h"
 #include "engine/loading/memory_needs.h"
+#include "engine/scheduler/scheduler_options.h"
 #include "engine/stores/stored_values.h"
 #include "hub/quantized_copy.h"
 #include "hub/repo_files.h"
@@ -25,7 +27,7 @@
 #include "io/log.h"
 #include "io/terminal.h"
 #include "io/thread_stacks.h"
-#include "model/config/kv_support.h"
+#include "model/gpu/support.h"
 #include "server/flags/option_values.h"
 #include "server/model/adapter_plan.h"
 #include "server/model/default_draft.h"
@@ -35,6 +37,7 @@
 #include "server/model/model_room.h"
 #include "server/model/repo_update.h"
 #include "server/model/team_size.h"
+#include "server/model/type_advice.h"
 #include "server/model/weight_cache.h"
 #include "stages/plan.h"
 #include "stages/runner.h"
@@ -48,20 +51,28 @@ constexpr uint32_t kStoreThreadCount = 12;
 constexpr const char* kNoRoomForDraft =
     "the memory has no room for it beside the weights and the KV cache";
 
+StepLimits LimitsFor(const OpenNeeds& needs, const DeviceProfile& device) {
+  const uint32_t batch = needs.max_sequences.value_or(
+      std::min(device.max_batch(), needs.max_rows.value_or(UINT32_MAX)));
+  return {.max_rows = needs.max_rows.value_or(device.MaxRows(batch)),
+          .max_sequences = batch,
+          .max_logits_rows =
+              needs.serves ? device.MaxLogitsRows(batch) : std::max(needs.max_logits_rows, batch)};
+}
+
 StatusOr<LoadedModelOptions> LoadOptions(const ModelFlags& flags, const OpenNeeds& needs) {
   LoadedModelOptions options;
   KV_ASSIGN_OR_RETURN(options.thread_count, ApplyMachineFlags(flags));
-  options.gpu = DeviceFromName(flags.device);
+  options.gpu = flags.gpu();
   options.context_tokens = std::max(flags.context_tokens, needs.context_tokens);
   if (needs.context_tokens > flags.context_tokens) options.context_advice = needs.context_advice;
   // The checks of these options have seen that the names are known.
   options.kv_strategy = flags.strategy();
   options.kv_evict = KvEvictFromName(flags.kv_evict).value_or(options.kv_evict);
-  options.max_sequences = needs.max_sequences;
-  options.held_prefixes = needs.held_prefixes;
-  options.limits.max_sequences = needs.max_sequences;
-  options.limits.max_rows = needs.max_rows.value_or(flags.step_tokens());
-  options.limits.max_logits_rows = std::max(needs.max_logits_rows, needs.max_sequences);
+  options.limits = LimitsFor(needs, ExpectedProfile(flags));
+  options.max_sequences = options.limits.max_sequences;
+  options.held_prefixes =
+      needs.held_prefixes + (needs.serves ? MaxSuspended(options.max_sequences) : 0);
   KV_ASSIGN_OR_RETURN(options.kv_types, flags.kv_types());
   if (!flags.kv_memory.empty()) {
     KV_ASSIGN_OR_RETURN(options.kv_bytes, ParseByteSize(flags.kv_memory));
@@ -81,69 +92,6 @@ Status CheckLayout(const GgufFile& file, const LoadedModelOptions& options,
   if (!config.ok()) return OkStatus();
   const KvLayout layout = KvLayoutFor(*config, options.block_tokens, options.kv_types);
   return layout.Validate().ok() ? needs.check_layout(layout) : OkStatus();
-}
-
-void WarnOfUncoveredAttention(const ModelConfig& config, KvType type) {
-  const std::string_view kind = UncoveredAttention(config, type);
-  if (kind.empty()) return;
-  LogLine(fmt::format("KV type {} does not cover {} attention, so this model keeps f16",
-                      KvTypeName(type), kind));
-}
-
-void WarnOfLargeBiases(const ModelFlags& flags, KvType keys) {
-  if (keys == KvType::kR8 || keys == KvType::kInt8) {
-    LogLine(
-        fmt::format("warning: {} KV may spoil this model, because its key and query biases are "
-                    "large; compare it with f16 by `kvasir perplexity`",
-                    KvTypeName(keys)));
-  } else if (flags.fast && flags.kv_type.empty()) {
-    LogLine(
-        "--fast keeps f16 KV, because this model's key and query biases are too large for 8 bits");
-  }
-}
-
-void WarnOfUnusedFastTypes(const ModelFlags& flags, const Weights& weights) {
-  if (!flags.fast || weights.LayersMultiply(InputForm::kRotated)) return;
-  LogLine(
-      fmt::format("--fast: the weights of {} are not R8, so it affects only KV. Write :R8 "
-                  "after a model in safetensors, Q8_0, F16 or BF16 to convert it; its "
-                  "widths must be multiples of 64, and its KV cache starts empty",
-                  flags.shown()));
-}
-
-void SuggestR8(const ModelFlags& flags, const ModelSource& source, const LoadedModel& model) {
-  constexpr uint64_t kMinBytes = uint64_t{16} << 20;  // A smaller model is fast in any type.
-  const bool has_r8_widths = model.config().d_model % TraitsOf(WeightFormat::kR8).block_values == 0;
-  if (flags.fast || source.is_folder() || !has_r8_widths) return;
-  uint64_t half_bytes = 0;
-  for (const GgufTensor& tensor : source.gguf().tensors()) {
-    if (!tensor.name.starts_with("blk.")) continue;
-    if (tensor.format == WeightFormat::kF16 || tensor.format == WeightFormat::kBF16) {
-      half_bytes += tensor.bytes.size();
-    } else if (IsQuantized(tensor.format)) {
-      return;
-    }
-  }
-  if (half_bytes < kMinBytes) return;
-  LogLine(
-      fmt::format("the weights of {} have 16 bits; with :R8 after the model, they are converted "
-                  "to 8 bits and prefill faster, but the KV cache starts empty",
-                  flags.shown()));
-}
-
-// These change bits, so the user must choose them.
-void SuggestFasterTypes(const ModelFlags& flags, KvTypes kv_types, const OpenedModel& opened,
-                        bool has_encoder_layers) {
-  const LoadedModel& model = *opened.model;
-  if ((kv_types.k == KvType::kInt8 || kv_types.v == KvType::kInt8) && !opened.has_large_biases &&
-      UncoveredAttention(model.config(), KvType::kR8).empty()) {
-    LogLine(
-        "--kv-type r8 has the size of int8 and prefills long prompts faster, but its KV cache "
-        "starts empty");
-  }
-  if (flags.fast && has_encoder_layers && !flags.encoder_flags.asks_for_r8()) {
-    LogLine("--fast does not affect the vision encoder; add --mmproj-type R8 for faster images");
-  }
 }
 
 // Encodes one token. Fails with kDataLoss if the result is not finite.
@@ -194,7 +142,11 @@ class ModelOpener {
       LeaveOutDraft(ResourceExhausted("{}", kNoRoomForDraft));
       KV_RETURN_IF_ERROR(Explain(Divide()));
     }
-    if (has_default_draft()) KV_RETURN_IF_ERROR(Explain(KeepContextBeforeDraft()));
+    if (options_.gpu.has_value()) {
+      KV_RETURN_IF_ERROR(Explain(FitGpu()));
+    } else if (has_default_draft()) {
+      KV_RETURN_IF_ERROR(Explain(KeepContextBeforeDraft()));
+    }
     LeaveOutUnplannedEncoder();
     return opened_.plan;
   }
@@ -210,7 +162,7 @@ class ModelOpener {
                         ReadModelConfig(source_.gguf(), options_.context_tokens));
     StatusOr<KvSize> size = SizePlannedKv(OptionsWithEncoder(), config);
     if (!size.ok()) size = SizePlannedKv(options_, config);  // Load also tries without the encoder.
-    return PlannedModel{plan, size.ok() ? size->context_tokens : 0};
+    return PlannedModel{plan, size.ok() ? size->context_tokens : 0, opened_.device};
   }
 
   // In place of Plan and Load. If there is no plan, the context is the one that was asked for.
@@ -244,8 +196,6 @@ class ModelOpener {
     }
     if (!needs_.connect_stages) options_.kv_bytes_cap = opened_.plan.kv_bytes;
     MemoryPlan& plan = opened_.plan;
-    const uint64_t fixed_bytes = plan.working_bytes + plan.buffer_bytes + plan.draft_bytes;
-    options_.host_bytes = plan.room_bytes - std::min(plan.room_bytes, fixed_bytes);
     if (encoder_.has_value()) {
       no_images_ = WithPrefix(LoadModel(OptionsWithEncoder()), "with room for its encoder");
       if (no_images_.ok()) no_images_ = opened_.model->runner().CheckImages();
@@ -256,12 +206,9 @@ class ModelOpener {
     KV_RETURN_IF_ERROR(adapters_.Load(*opened_.model));
     opened_.adapters = adapters_.adapters();
     opened_.adapter_texts = adapters_.texts();
-    WarnOfUncoveredAttention(opened_.model->config(), options_.kv_types.k);
-    if (opened_.has_large_biases) WarnOfLargeBiases(flags_, options_.kv_types.k);
-    WarnOfUnusedFastTypes(flags_, opened_.model->weights());
-    SuggestR8(flags_, source_, *opened_.model);
-    SuggestFasterTypes(flags_, options_.kv_types, opened_,
-                       no_images_.ok() && encoder_.has_value() && encoder_->layer_count > 0);
+    AdviseOnTypes(flags_, source_, opened_,
+                  no_images_.ok() && encoder_.has_value() && encoder_->layer_count > 0,
+                  options_.kv_types);
     WarnOfNoImages(no_images_);
     KV_RETURN_IF_ERROR(WithPrefix(LoadDraft(), "--draft"));
     if (!no_draft_.ok()) LogWhyNoDraft();
@@ -345,7 +292,7 @@ class ModelOpener {
       options_.head = head_.file;
     }
     wants_default_draft_ = needs_.default_draft && no_draft_.ok() && options_.head == nullptr &&
-                           !options_.gpu.has_value() && GainsFromDefaultDraft(flags_, source_);
+                           GainsFromDefaultDraft(flags_, source_, ExpectedProfile(flags_));
     if (wants_default_draft_) no_draft_ = FindDefaultDraft();
     return names_draft() ? no_draft_ : OkStatus();
   }
@@ -397,6 +344,36 @@ class ModelOpener {
     return OkStatus();
   }
 
+  // Opens the GPU. An unnamed draft is left out if the model would not fit beside it, or get less context.
+  Status FitGpu() {
+    KV_ASSIGN_OR_RETURN(const ModelConfig config,
+                        ReadModelConfig(source_.gguf(), options_.context_tokens));
+    KV_RETURN_IF_ERROR(CheckGpuSupport(config));  // This says more than a missing driver.
+    KV_ASSIGN_OR_RETURN(options_.device, gpu::Device::Open(*options_.gpu));
+    opened_.device.name = options_.device->name();
+    const MemoryPlan& plan = opened_.plan;
+    const uint64_t fixed_bytes = plan.working_bytes + plan.buffer_bytes + plan.draft_bytes;
+    options_.host_bytes = plan.room_bytes - std::min(plan.room_bytes, fixed_bytes);
+
+    LoadedModelOptions alone = options_;
+    if (!names_draft()) {
+      alone.head = nullptr;
+      alone.draft = nullptr;
+    }
+    KV_ASSIGN_OR_RETURN(const KvSize size, SizePlannedKv(alone, config));
+    if (size.context_tokens < needs_.least_gpu_context) {
+      return ResourceExhausted("{} has room for a context of {}, and the CPU for {}",
+                               opened_.device.name, Counted(size.context_tokens, "token"),
+                               needs_.least_gpu_context);
+    }
+    if (names_draft() || !has_unnamed_draft()) return OkStatus();
+    if (SizePlannedKv(options_, config).value_or(KvSize()).context_tokens < size.context_tokens) {
+      LeaveOutDraft(ResourceExhausted("it would shorten the context of {}; give a smaller --ctx",
+                                      Counted(size.context_tokens, "token")));
+    }
+    return OkStatus();
+  }
+
   void LogWhyNoDraft() const {
     if (!wants_default_draft_)
       return LogLine(fmt::format("the model's draft head is left out: {}", MessageOf(no_draft_)));
@@ -436,13 +413,17 @@ class ModelOpener {
     LoadedModelOptions options = options_;
     if (encoder_.has_value() && encoder_->whole_rows > 0) {
       options.limits.max_rows =
-          std::max(options.limits.max_rows, encoder_->whole_rows + needs_.max_sequences);
+          std::max(options.limits.max_rows, encoder_->whole_rows + options.max_sequences);
     }
     return options;
   }
 
   StatusOr<KvSize> SizePlannedKv(LoadedModelOptions options, const ModelConfig& config) const {
     options.kv_bytes_cap = opened_.plan.kv_bytes;
+    if (options.device != nullptr) {
+      KV_ASSIGN_OR_RETURN(options.kv_bytes_cap,
+                          GpuRoomForKv(source_.gguf(), config, options, *options.device));
+    }
     const KvLayout layout = KvLayoutFor(config, options.block_tokens, options.kv_types);
     KV_RETURN_IF_ERROR(layout.Validate());
     return SizeKv(options, config, layout);
@@ -685,6 +666,40 @@ class ModelOpener {
   OpenedModel opened_;
 };
 
+ModelFlags OnDevice(ModelFlags flags, const char* device) {
+  flags.device = device;
+  return flags;
+}
+
+// Calls open(flags, needs). For --device auto, it does so for the GPU, and then if need be for the CPU.
+template <typename Opened, typename Open>
+StatusOr<Opened> OnBestDevice(const ModelFlags& flags, const OpenNeeds& needs,
+                              const ModelSource& source, const Open& open) {
+  if (flags.device != "auto") return open(flags, needs);
+  Status obstacle = FindGpuFor(flags, source.gguf()).status();
+  if (obstacle.ok()) {
+    const ExpectedModel on_cpu = ExpectModel(flags, needs, source).value_or(ExpectedModel());
+    OpenNeeds on_gpu = needs;
+    if (on_cpu.plan_bytes != 0) on_gpu.least_gpu_context = on_cpu.context_tokens;
+    StatusOr<Opened> opened = open(OnDevice(flags, "gpu"), on_gpu);
+    if (opened.ok()) opened->device.reason = "the model runs on it, and fits with its context";
+    if (opened.ok() || absl::IsCancelled(opened.status())) return opened;
+    obstacle = opened.status();
+  }
+  KV_ASSIGN_OR_RETURN(Opened opened, open(OnDevice(flags, "cpu"), needs));
+  opened.device = DeviceChoice::OfCpu(obstacle);
+  return opened;
+}
+
+StatusOr<OpenedModel> PlanAndLoad(const ModelFlags& flags, const OpenNeeds& needs,
+                                  const ModelSource& source) {
+  KV_ASSIGN_OR_RETURN(LoadedModelOptions options, LoadOptions(flags, needs));
+  ModelOpener opener(flags, needs, source, std::move(options));
+  KV_ASSIGN_OR_RETURN(const MemoryPlan plan, opener.Plan(/*will_load=*/true));
+  if (needs.reserve) KV_RETURN_IF_ERROR(needs.reserve(plan));
+  return opener.Load();
+}
+
 // `model` itself, and then the versions that may stand in for it.
 std::vector<ModelPath> VersionsAfter(const Status& failure, const ModelPath& model,
                                      const std::string& models_dir) {
@@ -713,13 +728,15 @@ StatusOr<std::unique_ptr<ModelSource>> OpenWhole(const ModelPath& model,
 StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs) {
   // Loading writes files beside a copy, which another process may replace or remove meanwhile.
   std::unique_ptr<Descriptor> held = QuantizedCopy::Hold(flags.path);
-  KV_ASSIGN_OR_RETURN(LoadedModelOptions options, LoadOptions(flags, needs));
   KV_ASSIGN_OR_RETURN(std::unique_ptr<ModelSource> source, OpenWhole(flags, flags.models_dir));
   PrintWarnings(*source);
-  ModelOpener opener(flags, needs, *source, std::move(options));
-  KV_ASSIGN_OR_RETURN(const MemoryPlan plan, opener.Plan(/*will_load=*/true));
-  if (needs.reserve) KV_RETURN_IF_ERROR(needs.reserve(plan));
-  KV_ASSIGN_OR_RETURN(OpenedModel opened, opener.Load());
+  KV_ASSIGN_OR_RETURN(OpenedModel opened,
+                      OnBestDevice<OpenedModel>(flags, needs, *source,
+                                                [&](const ModelFlags& on, const OpenNeeds& own) {
+                                                  return PlanAndLoad(on, own, *source);
+                                                }));
+  if (flags.device == "auto") LogLine("--device auto: " + opened.device.Text());
+  if (const std::string hint = HintOfUnusedGpu(flags, source->gguf()); !hint.empty()) LogLine(hint);
   opened.source = std::move(source);
   // A mapped file outlasts its deletion only if that happens on the same machine.
   opened.held_copies.push_back(std::move(held));
@@ -766,16 +783,20 @@ StatusOr<OpenedModel> OpenModelOrEarlier(const ModelFlags& flags, const OpenNeed
 
 StatusOr<PlannedModel> PlanModel(const ModelFlags& flags, const OpenNeeds& needs,
                                  const ModelSource& source) {
-  KV_ASSIGN_OR_RETURN(LoadedModelOptions options, LoadOptions(flags, needs));
-  return ModelOpener(flags, needs, source, std::move(options)).PlanWithContext();
+  return OnBestDevice<PlannedModel>(
+      flags, needs, source,
+      [&](const ModelFlags& on, const OpenNeeds& own) -> StatusOr<PlannedModel> {
+        KV_ASSIGN_OR_RETURN(LoadedModelOptions options, LoadOptions(on, own));
+        return ModelOpener(on, own, source, std::move(options)).PlanWithContext();
+      });
 }
 
 StatusOr<ExpectedModel> ExpectModel(const ModelFlags& flags, const OpenNeeds& needs,
                                     const ModelSource& source) {
-  KV_ASSIGN_OR_RETURN(LoadedModelOptions options, LoadOptions(flags, needs));
+  ModelFlags unplaced = flags.device == "auto" ? OnDevice(flags, "cpu") : flags;
   // The plan starts the workers, because scratch memory depends on them. They need no placement.
-  ModelFlags unplaced = flags;
   unplaced.numa = "off";
+  KV_ASSIGN_OR_RETURN(LoadedModelOptions options, LoadOptions(unplaced, needs));
   return ModelOpener(unplaced, needs, source, std::move(options)).Expect();
 }
 

@@ -15,6 +15,7 @@
 #include "io/descriptor.h"
 #include "model/encoder/text_encoder.h"
 #include "request/adapter.h"
+#include "server/model/device_choice.h"
 #include "server/model/model_flags.h"
 
 namespace kvasir {
@@ -37,6 +38,7 @@ struct OpenedModel {
   std::vector<Adapter> adapters;         // Those that are not merged, by id.
   std::vector<std::shared_ptr<const TextModel>> adapter_texts;  // As in AdapterPlan::texts.
   MemoryPlan plan;
+  DeviceChoice device;
   bool has_large_biases = false;                         // See large_biases.h.
   std::vector<std::unique_ptr<Descriptor>> held_copies;  // Those on network file systems.
 
@@ -48,7 +50,8 @@ struct OpenedModel {
 
 // What a command needs beyond one sequence of the context's length.
 struct OpenNeeds {
-  uint32_t max_sequences = 1;
+  std::optional<uint32_t> max_sequences = 1;  // nullopt: the device's default.
+  bool serves = false;  // Further sequences may be suspended, and drafts need rows of logits.
   uint32_t held_prefixes = 0;  // As in LoadedModelOptions.
   uint32_t max_logits_rows = 1;
   std::optional<uint32_t> max_rows;  // The most tokens in one step, if not the device's default.
@@ -56,6 +59,7 @@ struct OpenNeeds {
   bool takes_long_steps = false;     // The plan may allow a model with many experts more.
   uint32_t context_tokens = 0;       // Minimum context; 0: the flags and the model decide.
   std::string context_advice;        // Advice for the user if context_tokens do not fit.
+  uint32_t least_gpu_context = 0;    // A GPU with room for fewer tokens is refused.
   bool lowers_context = false;       // A --ctx above the model's own is lowered, and not refused.
   uint64_t request_bytes = 0;        // What the requests of clients may take beside the model.
   uint64_t image_request_bytes = 0;  // In addition, if the model gets its encoder.
@@ -97,6 +101,7 @@ StatusOr<OpenedModel> OpenModelOrEarlier(const ModelFlags& flags, const OpenNeed
 struct PlannedModel {
   MemoryPlan plan;
   uint32_t context_tokens = 0;  // 0: the plan's KV cache is too small to start with.
+  DeviceChoice device = {};
 };
 // The plan that OpenModel would follow now. `source` is the opened model of `flags`.
 StatusOr<PlannedModel> PlanModel(const ModelFlags& flags, const OpenNeeds& needs,
@@ -110,7 +115,8 @@ struct ExpectedModel {
   bool maps_experts = false;
   bool is_compact = false;
 };
-// What OpenModel would give now, without reading weights. A GPU's memory is not considered.
+// What OpenModel would give now, without reading weights. A GPU's memory is not considered, and
+// --device auto gives what the CPU would.
 StatusOr<ExpectedModel> ExpectModel(const ModelFlags& flags, const OpenNeeds& needs,
                                     const ModelSource& source);
 

@@ -86,7 +86,7 @@ struct WeightSupply {
 
   StatusOr<WeightFile> File(bool pages_experts) const {
     // Servers that name a folder share the file's memory, which a move would end.
-    const bool needs_huge_pages = !NamesWeightFolder(flags) && flags.device == "cpu";
+    const bool needs_huge_pages = !NamesWeightFolder(flags) && !flags.gpu().has_value();
     return WeightFile::For(
         source, config, team,
         {path(), pages_experts, EndForDamage, LogLine, needs_huge_pages, loading.low_bits});

@@ -211,7 +211,7 @@ Status ModelCatalog::Add(const ServerConfig& config, const ModelPath& files) {
   entries_.push_back({std::move(link),
                       files,
                       {.names = config.served_names,
-                       .queue = {config.max_batch, config.max_queue},
+                       .queue = config.ExpectedQueue(),
                        .adapters = config.model.adapters.Named()}});
   entries_.back().first_target = TargetOfPath(config.model.path);
   return OkStatus();
