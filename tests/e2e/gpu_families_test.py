@@ -6,8 +6,8 @@ import unittest
 from typing import Any
 
 from cli_harness import repeat, wait_until
-from draft_heads_test import HeadTest
 from server_harness import Server
+from support.draft_heads import HeadTest
 from support.family_logits import FamilyTest, golden_family
 from support.models import family_folder, image_folder
 
