@@ -1,5 +1,7 @@
 # The benchmarks in C++. See docs/dev/BENCH_METHODS.md for their commands.
-add_executable(schema_bench schema_bench.cc)
-target_link_libraries(schema_bench PRIVATE kvasir_engine)
-kvasir_use_headers(schema_bench product)
+foreach(name engine_bench schema_bench)
+  add_executable(${name} ${name}.cc)
+  target_link_libraries(${name} PRIVATE kvasir_engine)
+  kvasir_use_headers(${name} product)
+endforeach()
 add_subdirectory(cores)

@@ -6,6 +6,7 @@
 #include <cstdint>
 
 #include "gpu/product_params.h"
+#include "kernels/rows/best_logits.h"
 #include "kernels/rows/logits_row.h"
 #include "kernels/rows/row_ops.h"
 
@@ -78,37 +79,42 @@ struct PatchParams {
   const WordRun* runs;
 };
 
-// Caps the logits, and finds the largest of each block. A warp for each row (x) and block (y).
+// What the host wants of a row of logits.
+struct LogitsWish {
+  uint32_t best_count;        // As BestWish::count.
+  float inverse_temperature;  // 0: no mass.
+  uint32_t wants_sums;
+};
+
+// Caps the logits, and summarizes each block. A warp for each row (x) and block (y).
 struct LogitsParams {
   float* logits;  // [rows][stride]
-  float* maxima;  // [rows][blocks]
+  // [rows][3][blocks] Maxima and sums as in LogitsRow, and the sums at the row's temperature.
+  float* summaries;
+  const LogitsWish* wishes;  // [rows]
   uint32_t vocab;
   uint32_t stride;
   float cap;  // 0: none.
+
+  constexpr uint32_t blocks() const { return DivideUp(vocab, kLogitsBlock); }
 };
 
-// At least the wanted number of a row's largest logits, in any order.
-struct LargestLogits {
-  static constexpr uint32_t kCapacity = 255;
-
-  uint32_t count;  // If it exceeds the capacity, the host has got the whole row instead.
-  struct {
-    uint32_t token;
-    float logit;
-  } entries[kCapacity];
+// As BestLogits. A count of 0 means that the row has too many equal logits at its top, or broken ones.
+struct ListedRow {
+  uint32_t count;
+  float mass;
+  uint32_t ids[kMaxBestLogits];
+  float values[kMaxBestLogits];
 };
 
-// A block for each row. The last three pointers lead to page-locked memory of the host.
-struct LargestParams {
+// A block for each row. Both results lie in page-locked memory of the host.
+struct ListParams {
+  static constexpr uint32_t kBins = 256;
+  static constexpr uint32_t kSharedBytes = 4 * (kBins + 2 * kMaxBestLogits + 16);
+
   LogitsParams from;
-  const uint32_t* wanted;  // [rows]; 0: nothing of this row.
-  LargestLogits* largest;  // [rows]
-  float* host_logits;      // [rows][vocab]
-  float* host_maxima;
-
-  constexpr uint32_t shared_bytes() const {
-    return (DivideUp(from.vocab, kLogitsBlock) + 2) * sizeof(int32_t);
-  }
+  ListedRow* listed;  // [rows]
+  float* summaries;   // [rows][2][blocks] Only for rows that want sums.
 };
 
 }  // namespace kvasir::gpu

@@ -106,17 +106,6 @@ KvCache::KvCache(const Options& options)
       Checkpoints::Options{options.max_sequences, max_sequence_tokens_});
 }
 
-KvCache::Sequence& KvCache::At(SequenceId id) {
-  return const_cast<Sequence&>(std::as_const(*this).At(id));
-}
-
-const KvCache::Sequence& KvCache::At(SequenceId id) const {
-  KV_CHECK_LT(Index(id), sequences_.size());
-  const Sequence& sequence = sequences_[Index(id)];
-  KV_CHECK(sequence.open);
-  return sequence;
-}
-
 uint32_t KvCache::FullBlocks(const Sequence& sequence) const {
   return (sequence.computed - static_cast<uint32_t>(sequence.tail_tokens.size())) /
          layout_.block_tokens;
@@ -486,12 +475,25 @@ bool KvCache::FitsAlone(const Sequence& sequence, uint32_t token_count) const {
   return !budget().shared() || bytes <= budget().total_bytes();
 }
 
+// The usual case of a stream: the tokens fit into blocks that are the sequence's alone.
+bool KvCache::HasOwnRoom(const Sequence& sequence, uint32_t token_count) const {
+  const size_t tail_tokens = sequence.tail_tokens.size();
+  if (checkpoints_ || sequence.min_tokens > 0 || tail_tokens == 0 || tail_tokens + token_count > layout_.block_tokens) return false;
+  for (uint32_t group = 0; group < group_count(); ++group) {
+    if (NeedsCopy(sequence, group)) return false;
+  }
+  return true;
+}
+
 bool KvCache::Reserve(SequenceId id, uint32_t token_count, std::vector<KvCopy>* copies) {
   Sequence& sequence = At(id);
   KV_CHECK_LE(token_count, max_sequence_tokens_ - sequence.computed);
   sequence.reserved = 0;
   if (checkpoints_) checkpoints_->EndReservation(id);
-  if (token_count == 0) return true;
+  if (token_count == 0 || HasOwnRoom(sequence, token_count)) {
+    sequence.reserved = token_count;
+    return true;
+  }
   const uint32_t end = sequence.computed + token_count;
   std::array<Demand, kMaxKvGroups> demands{};
   while (!PlanDemands(id, token_count, demands)) {

@@ -34,8 +34,10 @@
 #include <optional>
 #include <span>
 #include <string_view>
+#include <utility>
 #include <vector>
 
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/ids.h"
 #include "base/status.h"
@@ -270,8 +272,12 @@ class KvCache {
 
   explicit KvCache(const Options& options);
 
-  Sequence& At(SequenceId id);
-  const Sequence& At(SequenceId id) const;
+  Sequence& At(SequenceId id) { return const_cast<Sequence&>(std::as_const(*this).At(id)); }
+  const Sequence& At(SequenceId id) const {
+    KV_CHECK(Index(id) < sequences_.size() && sequences_[Index(id)].open);
+    return sequences_[Index(id)];
+  }
+  bool HasOwnRoom(const Sequence& sequence, uint32_t token_count) const;
   std::optional<SequenceId> TakeSequence();
   uint32_t BlocksFor(uint32_t tokens) const { return layout_.BlocksFor(tokens); }
   uint32_t FullBlocks(const Sequence& sequence) const;  // Counts its named blocks.

@@ -41,16 +41,6 @@ PrefixTree::PrefixTree(const Options& options)
   }
 }
 
-PrefixTree::Node& PrefixTree::At(NodeId node) {
-  return const_cast<Node&>(static_cast<const PrefixTree*>(this)->At(node));
-}
-
-const PrefixTree::Node& PrefixTree::At(NodeId node) const {
-  KV_CHECK_LT(Index(node), nodes_.size());
-  KV_CHECK(nodes_[Index(node)].used);
-  return nodes_[Index(node)];
-}
-
 // Hash table: linear probing, erase by shifting back, so that no tombstones pile up and nothing is
 // ever rehashed. SHA-256 bits need no further mixing.
 

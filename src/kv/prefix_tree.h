@@ -28,8 +28,10 @@
 #include <cstdint>
 #include <optional>
 #include <span>
+#include <utility>
 #include <vector>
 
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/ids.h"
 #include "kv/block_hash.h"
@@ -200,8 +202,11 @@ class PrefixTree {
 
   void CheckNode(NodeId node) const;
   void AddEvictableLeaf(const Node& leaf);
-  Node& At(NodeId node);
-  const Node& At(NodeId node) const;
+  Node& At(NodeId node) { return const_cast<Node&>(std::as_const(*this).At(node)); }
+  const Node& At(NodeId node) const {
+    KV_CHECK(Index(node) < nodes_.size() && nodes_[Index(node)].used);
+    return nodes_[Index(node)];
+  }
   NodeId TakeNode(const BlockHash& hash);
   void ReturnNode(NodeId node);
   void EraseRootIfUnused(NodeId root);

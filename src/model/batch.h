@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "base/ids.h"
+#include "kernels/rows/best_logits.h"
 #include "kv/kv_view.h"
 
 namespace kvasir {
@@ -46,11 +47,8 @@ struct BatchSequence {
   // this sequence's alone; those before hold the KV of the tokens before `start` (in window groups,
   // of the last window).
   KvView kv;
-  // The caller reads only so many of the largest logits of each row, or all of them with
-  // ModelRunner::AllLogits. 0: it reads all.
-  uint32_t largest_only = 0;
-  // Set this if AllLogits may be called. A GPU then sends the whole row with the step.
-  bool may_read_all = false;
+  // With a count, a runner may have only ModelRunner::best_logits for its rows.
+  BestWish best = {};
   bool wants_log_sums = false;  // Log-probabilities will be computed from its logits.
   bool hidden_only = false;     // Its rows of logits get no logits, but ModelRunner::hidden.
   // All images that begin before the end of `tokens`, in order; later ones may follow. Cached ones
@@ -58,7 +56,7 @@ struct BatchSequence {
   // end inside one unless ImageInput::whole_images(). REQUIRES: empty, or CheckImages succeeds.
   std::span<const BatchImage> images = {};
   std::optional<BatchAdapter> adapter = {};  // REQUIRES: the runner has it; a GPU has none.
-  // Only the CPU knows these two, which are for draft heads.
+  // These two are for draft heads.
   // [n, d_model] Gets the hidden states (as in ModelRunner::hidden) of the last n tokens.
   std::span<float> hidden_out = {};
   uint32_t angle_offset = 0;  // Added to the positions by which RoPE turns.

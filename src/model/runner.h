@@ -93,17 +93,17 @@ class ModelRunner {
   virtual size_t UnfinishedKvCopies() { return 0; }
 
   // Logits row i of the last Run, [vocab_size] float32, rows in batch order. Valid until the next
-  // Run. For a sequence with largest_only, only so many of the largest values are exact, with their
-  // ties; any other value may be replaced by another one below those.
+  // Run. REQUIRES: best_logits(row) is nullopt.
   virtual std::span<const float> logits(uint32_t row) const = 0;
 
   // The same row with its block summaries, which save the sampler work. For a sequence with
   // wants_log_sums, they include sums.
   virtual LogitsRow logits_row(uint32_t row) const { return logits(row); }
 
-  // The same row with all values exact. If the sequence has largest_only, they are computed now.
-  // From then on logits_row gives them too. The const methods may be called by many threads.
-  virtual LogitsRow AllLogits(uint32_t row) { return logits_row(row); }
+  // Set if the runner has only these values of the row, which the sequence has allowed by its `best`.
+  virtual std::optional<BestLogits> best_logits(uint32_t row) const { return std::nullopt; }
+  // Makes these rows whole, with one wait for the device. The const methods may be called by many threads.
+  virtual void FetchLogits(std::span<const uint32_t> rows) {}
 
   // What that row's logits would be computed from: the model's last hidden state after the final norm,
   // [d_model]. Embeddings are made of it. REQUIRES: a row of a sequence with hidden_only.

@@ -19,6 +19,7 @@
 #include "gpu/device_for_test.h"
 #include "gpu/kernel_trial.h"
 #include "model/cpu/runner.h"
+#include "model/gpu/kernel_check.h"
 #include "model/gpu/runner.h"
 #include "tests/golden/golden_model.h"
 #include "tests/golden/tiny_variants.h"
@@ -94,13 +95,13 @@ class BothRunners {
     const uint64_t graphs = device_->graph_launch_count();
     gpu_->Run(batch);
     uint32_t logits_row = 0;
+    bool lacks_list = false;
     for (const BatchSequence& sequence : batch.sequences) {
       for (size_t i = sequence.logits_begin; i < sequence.tokens.size(); ++i, ++logits_row) {
-        if (sequence.largest_only > 0) CompareLargest(logits_row, sequence.largest_only);
-        if (sequence.may_read_all) gpu_->AllLogits(logits_row);
+        if (sequence.best.count > 0) lacks_list |= !CompareBest(logits_row, sequence.best);
       }
     }
-    EXPECT_EQ(device_->wait_count(), waits + 1) << what;
+    EXPECT_EQ(device_->wait_count(), waits + (lacks_list ? 2 : 1)) << what;
     EXPECT_EQ(device_->allocation_count(), allocations) << what;
     EXPECT_EQ(device_->graph_launch_count(), graphs + 2) << what << ": the layers and the head";
     CompareLogits(batch, what);
@@ -108,8 +109,9 @@ class BothRunners {
 
   void CompareLogits(const Batch& batch, const std::string& what) {
     for (uint32_t row = 0; row < batch.logits_row_count(); ++row) {
-      const std::span<const float> cpu = cpu_->AllLogits(row).values;
-      const std::span<const float> gpu = gpu_->AllLogits(row).values;
+      gpu_->FetchLogits({&row, 1});
+      const std::span<const float> cpu = cpu_->logits(row), gpu = gpu_->logits(row);
+      EXPECT_TRUE(gpu::AreSame(cpu_->logits_row(row).sums, gpu_->logits_row(row).sums)) << what;
       ASSERT_TRUE(gpu::AreSame(cpu, gpu))
           << what << ", logits row " << row << " begins with " << cpu[0] << " and " << gpu[0];
     }
@@ -133,17 +135,28 @@ class BothRunners {
     }
   }
 
-  // The largest logits, where only those are sent.
-  void CompareLargest(uint32_t row, uint32_t count) {
-    const LogitsRow rows[] = {cpu_->AllLogits(row), gpu_->logits_row(row)};
-    std::vector<uint32_t> scratch(rows[0].values.size());
-    std::vector<uint32_t> best[2];
-    for (int i = 0; i < 2; ++i) {
-      best[i].resize(rows[0].values.size());
-      best[i].resize(TopK(rows[i], count, scratch, best[i]));
+  // Returns whether the GPU has listed any. It need not if the best ones are broken or nearly equal.
+  bool CompareBest(uint32_t row, BestWish wish) {
+    const LogitsRow whole = cpu_->logits_row(row);
+    const std::optional<BestLogits> best = gpu_->best_logits(row);
+    const float largest = whole.values[ArgMax(whole)];
+    const auto count_within = [&](float distance) {
+      return static_cast<size_t>(std::ranges::count_if(whole.values, [&](float x) { return largest - x <= distance; }));
+    };
+    if (!best.has_value()) {
+      EXPECT_TRUE(!std::isfinite(largest) || count_within(0.002F) > wish.count);
+      return false;
     }
-    EXPECT_EQ(best[0], best[1]);
-    for (const uint32_t index : best[0]) EXPECT_EQ(rows[0].values[index], rows[1].values[index]);
+    EXPECT_TRUE(AreBestOf(whole, *best, wish.temperature));
+    EXPECT_LE(best->ids.size(), wish.count);
+    // The list may end early only because the next bin, which spans a sixteenth of its distance, has too many.
+    std::vector<float> sorted(whole.values.begin(), whole.values.end());
+    std::erase_if(sorted, [](float x) { return std::isnan(x); });
+    std::ranges::sort(sorted, std::greater());
+    if (best->ids.size() < sorted.size() && largest - sorted[best->ids.size()] < 60) {
+      EXPECT_GT(count_within(1.07F * (largest - sorted[best->ids.size()]) + 0.002F), wish.count);
+    }
+    return true;
   }
 
   const StepCounters& totals() const { return gpu_->totals(); }
@@ -272,8 +285,8 @@ inline void ExpectSameBits(const ModelConfig& config, const Weights& weights, ui
       sequence.tokens = std::span<const TokenId>(tokens).subspan(done[s], size);
       sequence.start = done[s];
       sequence.logits_begin = size - 1;
-      sequence.largest_only = s == 1 ? step % 3 : s / 2;
-      sequence.may_read_all = s == 2;
+      if (s > 0) sequence.best = {step % 2 == 0 ? 8 : kMaxBestLogits, s == 1 ? 0.6F : 0};
+      sequence.wants_log_sums = step % 3 == 1;
       sequence.kv = runners.kv(s).view(done[s], done[s] + size);
       batch.sequences.push_back(sequence);
       done[s] += size;

@@ -108,7 +108,7 @@ TEST(GpuCheck, AStartCompilesOnlyItsKernelsAndRefusesAWrongOne) {
                            "repack_F32", "embed_F32", "multiply_F32_32x4", "multiply_F32_32x16",
                            "multiply_F32_64x32", "normalize", "prepare_heads_128",
                            "attend_f16_f16_1_short", "attend_f16_f16_8_short", "collect_128",
-                           "activate", "patch_input", "finish_logits", "find_largest"));
+                           "activate", "patch_input", "finish_logits", "list_best"));
   options.device = gpu::Device::Open(FaultyDriver::LeavingOut("prepare_heads_128")).value();
   EXPECT_THAT(std::string(MessageOf(LoadedModel::Load(BytesOf(file), options).status())),
               HasSubstr("in the kernel patch_input or prepare_heads_128, "));

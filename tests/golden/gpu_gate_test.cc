@@ -98,10 +98,9 @@ TEST(GpuGate, TheLargestStepFitsTheGrids) {
   EXPECT_EQ(invalid_grids, 0);
 }
 
-// The last logit is alone in its block, so the search for the two largest uses it as the threshold.
-// In about half of those searches, more logits reach the threshold than the device can list.
-TEST(GpuGate, TooManyLargeLogitsCostNoSecondWait) {
-  ExpectSameBits(LoadShape("wide", {.layers = 1, .vocab = kLogitsBlock + 1, .context = 512}), 500,
+// The last logit is alone in its block.
+TEST(GpuGate, TheBestLogitsOfSeveralBlocks) {
+  ExpectSameBits(LoadShape("wide", {.layers = 1, .vocab = 9 * kLogitsBlock + 1, .context = 512}), 100,
                  {});
 }
 
@@ -116,7 +115,7 @@ TEST(GpuGate, ALayerIsTenLaunches) {
   for (uint32_t step = 0; step < 3; ++step) {
     sequence.start = step;
     sequence.kv = runners.kv(0).view(step);
-    sequence.largest_only = step == 2 ? 1 : 0;
+    sequence.best.count = step == 2 ? 8 : 0;
     runners.RunAndCompare(batch, "step");
     EXPECT_EQ(runners.TakeLaunches(), 10 * model.config.layer_count() + 5 + (step == 0 ? 1 : 0));
   }

@@ -26,7 +26,7 @@ constexpr uint32_t kLeastAnswer = 32;    // Any answer is expected to go on for 
 DraftPolicy::DraftPolicy(const StepCost& model, uint32_t max_rows,
                          const StepCost::Options& model_size, const StepCost::Options& draft_size)
     : model_(model),
-      max_rows_(std::min(max_rows, StepCost::kMaxRows)),
+      max_rows_(max_rows),
       draft_size_(draft_size),
       assumed_share_(std::min(kMaxAssumedShare, draft_size.linear_macs / model_size.linear_macs)),
       learned_(draft_size) {}

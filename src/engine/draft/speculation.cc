@@ -225,7 +225,7 @@ namespace {
 constexpr double kLeastGainAlone = 1.02;
 constexpr double kLeastGainTogether = 1.08;
 constexpr double kLeastChance = 0.05;  // Worse guesses never pay.
-constexpr uint32_t kMaxRows = StepCost::kMaxRows;
+constexpr uint32_t kMaxRows = 256;  // Guesses in one step.
 static_assert(1 + kMaxDraftTokens <= LoneStreamCost::kMaxRows);
 
 }  // namespace
@@ -246,18 +246,23 @@ uint32_t GrantDrafts(std::span<Draft> drafts, uint32_t stream_count, uint32_t ma
   uint32_t picked = 0, with_guess = 0;
   std::array<uint32_t, kMaxRows> order{};  // Whose guess is the n-th.
   std::array<uint32_t, kMaxRows> taken{};  // By draft; more drafts than rows cannot all be served.
-  const size_t considered = std::min<size_t>(drafts.size(), taken.size());
-  while (picked < max_rows) {
-    double chance = kLeastChance;
-    size_t whose = considered;
-    for (size_t i = 0; i < considered; ++i) {
-      if (taken[i] == drafts[i].count || drafts[i].chances[taken[i]] <= chance) continue;
-      chance = drafts[i].chances[taken[i]];
-      whose = i;
-    }
-    if (whose == considered) break;
+  // A heap of the drafts whose next guess may pay: the likeliest one first, and of equals the earliest.
+  std::array<uint32_t, kMaxRows> heap{};
+  auto heap_end = heap.begin();
+  const auto order_of = [&](uint32_t i) { return std::pair(drafts[i].chances[taken[i]], ~i); };
+  const auto offer = [&](uint32_t i) {
+    if (taken[i] == drafts[i].count || !(drafts[i].chances[taken[i]] > kLeastChance)) return;
+    *heap_end++ = i;
+    std::ranges::push_heap(heap.begin(), heap_end, {}, order_of);
+  };
+  for (uint32_t i = 0; i < std::min<size_t>(drafts.size(), kMaxRows); ++i) offer(i);
+  while (picked < max_rows && heap_end != heap.begin()) {
+    std::ranges::pop_heap(heap.begin(), heap_end, {}, order_of);
+    const uint32_t whose = *--heap_end;
+    const double chance = drafts[whose].chances[taken[whose]];
     if (taken[whose]++ == 0) ++with_guess;
-    order[picked++] = static_cast<uint32_t>(whose);
+    offer(whose);
+    order[picked++] = whose;
     tokens += chance;
     const double time = cost.PredictGuessing(stream_count, stream_count + picked);
     if (cost.decode_measured() && time > max_us) break;

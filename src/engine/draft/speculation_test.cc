@@ -276,7 +276,7 @@ Draft Of(uint32_t count, float chance) {
 StepCost Line(double base_us, double slope_us) {
   StepCost times{StepCost::Options()};
   for (int round = 0; round < 200; ++round) {
-    for (uint32_t rows = 1; rows <= StepCost::kMaxRows; ++rows) {
+    for (uint32_t rows = 1; rows <= 64; ++rows) {
       times.ObserveDecode(rows, static_cast<TimeUs>(base_us + rows * slope_us));
     }
   }

@@ -35,11 +35,17 @@ AdjustedRow::AdjustedRow(uint32_t vocab_size)
       gathered_(vocab_size) {}
 
 void AdjustedRow::Reset(const LogitsRow& raw) {
-  KV_CHECK_EQ(raw.values.size(), copies_.size());
-  if (changed_) std::fill(places_.begin(), places_.end(), Place::kRaw);
+  KV_CHECK_LE(raw.values.size(), copies_.size());
+  if (changed_) std::fill_n(places_.begin(), block_count(), Place::kRaw);
   raw_ = raw;
+  ids_ = {};
   changed_ = summarized_ = false;
-  copied_blocks_ = 0;
+  copied_blocks_ = unlisted_changes_ = 0;
+}
+
+void AdjustedRow::Reset(const BestLogits& best) {
+  Reset(LogitsRow(best.values));
+  ids_ = best.ids;
 }
 
 std::span<const float> AdjustedRow::block(size_t index) const {
@@ -62,11 +68,28 @@ std::span<float> AdjustedRow::CopyOf(size_t index) {
 }
 
 float& AdjustedRow::Change(TokenId token) {
-  const auto id = static_cast<size_t>(Index(token));
-  return CopyOf(id / kLogitsBlock)[id % kLogitsBlock];
+  auto index = static_cast<size_t>(Index(token));
+  if (!ids_.empty()) {
+    const auto found = std::ranges::lower_bound(ids_, index);
+    if (found == ids_.end() || *found != index) {
+      ++unlisted_changes_;
+      return unlisted_ = 0;
+    }
+    index = static_cast<size_t>(found - ids_.begin());
+  }
+  return CopyOf(index / kLogitsBlock)[index % kLogitsBlock];
 }
 
 void AdjustedRow::Mask(std::span<const uint64_t> allowed) {
+  if (!ids_.empty()) {
+    static_assert(kMaxBestLogits <= kLogitsBlock);
+    const std::span<float> values = CopyOf(0);
+    for (size_t i = 0; i < ids_.size(); ++i) {
+      const size_t word = ids_[i] / kMaskWordBits;
+      if (word >= allowed.size() || (allowed[word] >> ids_[i] % kMaskWordBits & 1) == 0) values[i] = -INFINITY;
+    }
+    return;
+  }
   for (size_t index = 0; index < block_count(); ++index) {
     // The model may have more logits than the tokenizer has tokens: those are forbidden.
     std::array<uint64_t, kLogitsBlock / kMaskWordBits> words{};
@@ -108,7 +131,7 @@ void AdjustedRow::Summarize() {
 uint32_t AdjustedRow::ArgMax() {
   if (!changed_) return kvasir::ArgMax(raw_);
   Summarize();
-  const uint32_t best = kvasir::ArgMax(maxima_);
+  const uint32_t best = kvasir::ArgMax(maxima());
   return best * kLogitsBlock + kvasir::ArgMax(block(best));
 }
 
@@ -118,7 +141,7 @@ uint32_t AdjustedRow::TopK(uint32_t count, std::span<uint32_t> scratch, std::spa
   // The `count` best values lie in the `count` best blocks: each of those has a value that ranks
   // before all values of the other blocks. They are gathered in the row's order, which decides ties.
   const std::span<uint32_t> best =
-      std::span(best_blocks_).first(kvasir::TopK(maxima_, count, scratch, best_blocks_));
+      std::span(best_blocks_).first(kvasir::TopK(maxima(), count, scratch, best_blocks_));
   std::sort(best.begin(), best.end());
   size_t gathered = 0;
   for (const uint32_t index : best) {

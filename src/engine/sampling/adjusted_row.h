@@ -18,6 +18,7 @@
 #include <vector>
 
 #include "base/ids.h"
+#include "kernels/rows/best_logits.h"
 #include "kernels/rows/logits_row.h"
 
 namespace kvasir {
@@ -41,6 +42,9 @@ class AdjustedRow {
 
   // Begins with the values of `raw`, which must stay valid. REQUIRES: it has vocab_size values.
   void Reset(const LogitsRow& raw);
+  // The same for a short row of only these values. Its indices are no ids, so TokenAt translates them.
+  // Changes of other tokens are only counted.
+  void Reset(const BestLogits& best);
   // The value of a token, to be changed. REQUIRES: neither Mask nor a search since Reset.
   float& Change(TokenId token);
   // Sets each token without a bit in `allowed` to -infinity. REQUIRES: no search since Reset.
@@ -51,7 +55,9 @@ class AdjustedRow {
   uint32_t TopK(uint32_t count, std::span<uint32_t> scratch, std::span<uint32_t> out);
 
   uint32_t size() const { return static_cast<uint32_t>(raw_.values.size()); }
-  size_t block_count() const { return places_.size(); }
+  size_t block_count() const { return LogitsBlocks(size()); }
+  TokenId TokenAt(uint32_t index) const { return TokenId{static_cast<int32_t>(ids_.empty() ? index : ids_[index])}; }
+  uint32_t unlisted_changes() const { return unlisted_changes_; }
   std::span<const float> block(size_t index) const;
   float value(uint32_t id) const { return block(id / kLogitsBlock)[id % kLogitsBlock]; }
   uint32_t copied_blocks() const { return copied_blocks_; }  // Since Reset.
@@ -61,8 +67,12 @@ class AdjustedRow {
 
   std::span<float> CopyOf(size_t index);
   void Summarize();
+  std::span<float> maxima() { return std::span(maxima_).first(block_count()); }
 
   LogitsRow raw_;
+  std::span<const uint32_t> ids_;  // Empty for a whole row.
+  float unlisted_ = 0;
+  uint32_t unlisted_changes_ = 0;
   bool changed_ = false;
   bool summarized_ = false;  // maxima_ is up to date.
   uint32_t copied_blocks_ = 0;

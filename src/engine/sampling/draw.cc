@@ -1,6 +1,7 @@
 #include "engine/sampling/draw.h"
 
 #include <algorithm>
+#include <array>
 #include <cmath>
 
 #include "base/check.h"
@@ -31,6 +32,7 @@ class RankedWeights {
     return scratch_.ranking[rank];
   }
 
+  double ScoreOf(float logit) const { return (double{logit} - max_) * inverse_temperature_; }
   double ScoreAt(uint32_t rank) { return ScoreOf(logits_.value(IdAt(rank))); }
   double WeightAt(uint32_t rank) { return ExpNonPositive(ScoreAt(rank)); }
 
@@ -81,8 +83,6 @@ class RankedWeights {
   void Expect(uint32_t rank_count) { expected_ = std::min(rank_count, size()); }
 
  private:
-  double ScoreOf(float logit) const { return (double{logit} - max_) * inverse_temperature_; }
-
   template <typename Visit>
   void ForEachScore(const Visit& visit) const {
     for (size_t block = 0; block < logits_.block_count(); ++block) {
@@ -91,7 +91,8 @@ class RankedWeights {
   }
 
   void Widen(uint32_t rank) {
-    uint32_t want = window_ == 0 ? std::max(kFirstWindow, expected_) : window_ * kWindowGrowth;
+    const uint32_t first = std::clamp(size() / 32, 1U, kFirstWindow);
+    uint32_t want = window_ == 0 ? std::max(first, expected_) : window_ * kWindowGrowth;
     want = std::min(std::max(want, rank + 1), size());
     window_ = logits_.TopK(want, scratch_.selection, scratch_.ranking);
     KV_CHECK_LT(rank, window_);
@@ -112,10 +113,8 @@ struct Kept {
   double mass = 0.0;
 };
 
-Kept KeepBest(double least_weight, uint32_t top_k, RankedWeights& weights) {
-  const uint32_t limit = top_k == 0 ? weights.size() : std::min(top_k, weights.size());
-  if (limit == weights.size() && least_weight <= 0.0) return {0, limit, weights.Total()};
-  if (limit < weights.size()) weights.Expect(limit);
+// The first ranks, at most `limit`, that reach `least_weight`.
+Kept KeepHeavy(double least_weight, uint32_t limit, RankedWeights& weights) {
   Kept kept;
   while (kept.end < limit) {
     const double weight = weights.WeightAt(kept.end);
@@ -125,6 +124,13 @@ Kept KeepBest(double least_weight, uint32_t top_k, RankedWeights& weights) {
     ++kept.end;
   }
   return kept;
+}
+
+Kept KeepBest(double least_weight, uint32_t top_k, RankedWeights& weights) {
+  const uint32_t limit = top_k == 0 ? weights.size() : std::min(top_k, weights.size());
+  if (limit == weights.size() && least_weight <= 0.0) return {0, limit, weights.Total()};
+  if (limit < weights.size()) weights.Expect(limit);
+  return KeepHeavy(least_weight, limit, weights);
 }
 
 // REQUIRES: kept.begin == 0.
@@ -188,26 +194,81 @@ uint32_t Draw(double uniform, Kept kept, RankedWeights& weights) {
   return weights.IdAt(last_possible);
 }
 
-}  // namespace
-
-TokenId DrawToken(const SamplingOptions& options, float max, uint64_t position,
-                  SamplerScratch& scratch) {
+// All that follows top_p. Returns the token's index in the row.
+uint32_t DrawFromNucleus(const SamplingOptions& options, uint64_t position, Kept kept, RankedWeights& weights) {
   const uint64_t seed = options.seed + options.choice;
-  RankedWeights weights(scratch.adjusted, max, options.temperature, scratch);
-  double least_weight = options.min_p;
-  if (options.top_n_sigma > 0.0f) {
-    const double reach = double{options.top_n_sigma} * weights.ScoreDeviation();
-    least_weight = std::max(least_weight, ExpNonPositive(-reach));
-  }
-  Kept kept = KeepBest(least_weight, options.top_k, weights);
-  kept = KeepByTopP(options.top_p, kept, weights);
   kept = KeepTypical(options.typical_p, kept, weights);
   // XTC needs a random number of its own, and no sequence reaches the position ~position.
   if (options.xtc_probability > 0.0f &&
       UniformAt(seed, ~position) < double{options.xtc_probability}) {
     kept = DropTopChoices(options.xtc_threshold, kept, weights);
   }
-  return TokenId{static_cast<int32_t>(Draw(UniformAt(seed, position), kept, weights))};
+  return Draw(UniformAt(seed, position), kept, weights);
+}
+
+// The ranks [0, known.end) are the first of a larger set, whose mass is from `least` to `most`.
+std::optional<uint32_t> DrawFromFirst(const SamplingOptions& options, uint64_t position, Kept known, double least,
+                                      double most, RankedWeights& weights) {
+  if (options.top_p < 1.0f) {
+    const Kept widest = KeepByTopP(options.top_p, {0, known.end, most}, weights);
+    const bool is_known = widest.mass >= double{options.top_p} * most &&
+                          KeepByTopP(options.top_p, {0, known.end, least}, weights).end == widest.end;
+    return is_known ? std::optional(DrawFromNucleus(options, position, widest, weights)) : std::nullopt;
+  }
+  const double uniform = UniformAt(options.seed + options.choice, position);
+  if (options.xtc_probability > 0.0f || uniform * most >= known.mass * (1 - BestLogits::kMassError)) return std::nullopt;
+  const uint32_t last = Draw(uniform, {0, known.end, most}, weights);
+  return Draw(uniform, {0, known.end, least}, weights) == last ? std::optional(last) : std::nullopt;
+}
+
+}  // namespace
+
+double MassOf(std::span<const float> logits, float max, float temperature) {
+  if (logits.empty()) return 0;
+  float largest = 0, sum = 0;
+  SummarizeTempered(logits, max, 1.0 / temperature, largest, sum);
+  return std::exp(double{largest}) * sum;
+}
+
+TokenId DrawToken(const SamplingOptions& options, float max, uint64_t position,
+                  SamplerScratch& scratch) {
+  RankedWeights weights(scratch.adjusted, max, options.temperature, scratch);
+  double least_weight = options.min_p;
+  if (options.top_n_sigma > 0.0f) {
+    const double reach = double{options.top_n_sigma} * weights.ScoreDeviation();
+    least_weight = std::max(least_weight, ExpNonPositive(-reach));
+  }
+  const Kept kept = KeepByTopP(options.top_p, KeepBest(least_weight, options.top_k, weights), weights);
+  return scratch.adjusted.TokenAt(DrawFromNucleus(options, position, kept, weights));
+}
+
+std::optional<TokenId> DrawListedToken(const SamplingOptions& options, float max, const Unlisted& unlisted,
+                                       uint64_t position, SamplerScratch& scratch) {
+  AdjustedRow& logits = scratch.adjusted;
+  RankedWeights weights(logits, max, options.temperature, scratch);
+  // Only the tokens above the ceiling have known ranks.
+  std::array<float, kMaxBestLogits> parted;
+  const auto rest = std::partition_copy(logits.block(0).begin(), logits.block(0).end(), parted.begin(), parted.rbegin(),
+                        [&](float logit) { return logit > unlisted.ceiling; });
+  const std::span<const float> above(parted.begin(), rest.first), below(rest.second.base(), parted.end());
+  Kept known = {0, static_cast<uint32_t>(above.size()), MassOf(above, max, options.temperature)};
+  const double listed_rest = MassOf(below, max, options.temperature);
+  double least_rest = unlisted.least_mass + listed_rest, most_rest = unlisted.most_mass + listed_rest;
+  if (options.top_k != 0 || options.min_p > 0.0f) {
+    const uint32_t known_count = known.end, top_k = options.top_k != 0 ? options.top_k : UINT32_MAX;
+    if (top_k <= known_count) weights.Expect(top_k);
+    known = KeepHeavy(options.min_p, std::min(top_k, known_count), weights);
+    const double heaviest_rest = ExpNonPositive(weights.ScoreOf(unlisted.ceiling));
+    if (known.end == top_k || known.end < known_count || heaviest_rest < options.min_p) {
+      return logits.TokenAt(DrawFromNucleus(options, position, KeepByTopP(options.top_p, known, weights), weights));
+    }
+    least_rest = 0;
+    most_rest = std::min(most_rest, (top_k - known.end) * heaviest_rest);
+  }
+  const std::optional<uint32_t> index =
+      DrawFromFirst(options, position, known, (known.mass + least_rest) * (1 - BestLogits::kMassError),
+                    (known.mass + most_rest) * (1 + BestLogits::kMassError), weights);
+  return index.has_value() ? std::optional(logits.TokenAt(*index)) : std::nullopt;
 }
 
 }  // namespace kvasir

@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "base/rng.h"
+#include "engine/sampling/best_logits_for_test.h"
 
 namespace kvasir {
 namespace {
@@ -168,35 +169,74 @@ TEST(DrawToken, XtcActsAsOftenAsItsProbabilitySaysAndLeavesTheDrawAlone) {
   EXPECT_NEAR(shares[2], 0.75 * 0.1 + 0.25 * 0.25, 0.012);
 }
 
-// A runner may replace all values but the largest_read() largest ones by lower values.
-TEST(DrawToken, ReadsNoMoreLogitsThanTheSamplerAsksFor) {
-  constexpr uint32_t kVocab = 700;
-  for (const uint64_t seed : TestSeeds(/*count=*/100)) {
+// Like a language model's: the weights fall with a power of the rank.
+std::vector<float> ZipfLogits(uint32_t count, Rng& rng) {
+  const float steepness = 1.2f + 2 * std::abs(rng.Normal());
+  std::vector<float> logits(count);
+  for (uint32_t i = 0; i < count; ++i) logits[i] = 9 - steepness * std::log(i + 1.0f) + 0.2f * rng.Normal();
+  for (uint32_t i = 1; i < count; ++i) std::swap(logits[i], logits[rng.Below(i + 1)]);
+  return logits;
+}
+
+SamplingOptions RandomOptions(const std::vector<TokenId>& ranked, Rng& rng) {
+  const auto some_token = [&] { return ranked[rng.Below(rng.Below(2) == 0 ? 6 : 400)]; };
+  SamplingOptions options;
+  options.seed = rng.Below(1000);
+  options.temperature = std::array{0.0f, 0.3f, 0.7f, 1.0f, 1.5f}[rng.Below(5)];
+  options.top_k = std::array{0u, 0u, 0u, 20u, 128u, 300u, 100'000u}[rng.Below(7)];
+  options.top_p = std::array{1.0f, 1.0f, 0.8f, 0.95f}[rng.Below(4)];
+  if (rng.Below(4) == 0) options.min_p = rng.Below(2) == 0 ? 0.05f : 1e-6f;
+  if (rng.Below(4) == 0) options.repetition_penalty = 1.3f;
+  if (rng.Below(4) == 0) options.frequency_penalty = 1.5f;
+  if (rng.Below(6) == 0) options.xtc_probability = 0.5f;
+  if (rng.Below(3) == 0) options.logit_bias = {{some_token(), 8 * rng.Normal()}};
+  if (rng.Below(4) == 0) options.suppressed = {some_token()};
+  return options;
+}
+
+TEST(DrawListedToken, GivesTheTokenOfTheWholeRowAndMostlyHasOne) {
+  constexpr uint32_t kVocab = 3000;
+  SamplerScratch scratch(kVocab);
+  uint32_t draws = 0, decided = 0;
+  for (const uint64_t seed : TestSeeds(/*count=*/600)) {
     SCOPED_TRACE(fmt::format("KVASIR_TEST_SEED={}", seed));
     Rng rng(seed);
-    std::vector<float> logits(kVocab);
-    for (float& logit : logits) logit = rng.Normal();
-    SamplingOptions options;
-    options.temperature = 1.0f;
-    options.top_k = static_cast<uint32_t>(rng.Between(1, 10));
-    if (rng.Below(3) == 0) options.top_n_sigma = 0.5f;
-    if (rng.Below(2) == 0) options.typical_p = 0.6f;
-    if (rng.Below(2) == 0) options.xtc_probability = 0.5f;
-    const TokenId best{static_cast<int32_t>(ArgMax(logits))};
-    if (rng.Below(2) == 0) options.suppressed = {best, TokenId{kVocab + 5}};
-    const Sampler sampler(options, kVocab, 64);
-    std::vector<float> sorted = logits;
-    std::ranges::sort(sorted, std::greater());
-    const float least = sorted[(sampler.largest_read() == 0 ? kVocab : sampler.largest_read()) - 1];
-    std::vector<float> partial = logits;
-    std::ranges::replace_if(
-        partial, [least](float logit) { return logit < least; }, -50.0f);
-    SamplerScratch scratch(kVocab);
-    for (uint64_t position = 0; position < 20; ++position) {
-      const TokenId token = sampler.Sample(logits, position, scratch);
-      ASSERT_EQ(sampler.Sample(partial, position, scratch), token);
-      ASSERT_FALSE(!options.suppressed.empty() && token == best);
+    const std::vector<float> logits = ZipfLogits(kVocab, rng);
+    std::vector<TokenId> ranked(kVocab);
+    for (uint32_t i = 0; i < kVocab; ++i) ranked[i] = TokenId{static_cast<int32_t>(i)};
+    std::ranges::sort(ranked, std::greater(), [&](TokenId id) { return logits[Index(id)]; });
+    Sampler sampler(RandomOptions(ranked, rng), kVocab, 1000);
+    for (int i = 0; i < 200; ++i) sampler.NoteGenerated(ranked[rng.Below(600)]);
+    std::vector<uint64_t> allowed(rng.Below(4) == 0 ? kVocab / 64 : 0);
+    for (uint64_t& word : allowed) word = rng.Below(UINT64_MAX);
+    const std::vector<TokenId> banned(rng.Below(2), ranked[rng.Below(3)]);
+    // A short list leaves much to the bounds.
+    BestWish wish = sampler.best_wish();
+    if (seed % 3 == 0) wish.count = 8;
+    const ListedLogits listed(logits, wish, 1 + (seed % 2 == 0 ? 0.9 : -0.9) * BestLogits::kMassError);
+    for (uint64_t position = 0; position < 100; ++position, ++draws) {
+      const std::optional<TokenId> token = sampler.Sample(listed.view(), position, scratch, banned, {}, allowed);
+      if (!token.has_value()) continue;
+      ++decided;
+      ASSERT_EQ(*token, sampler.Sample(logits, position, scratch, banned, {}, allowed));
+      const std::optional<LogProbReport> report = ReportLogProbs(listed.view(), *token, 5, scratch);
+      const LogProbReport whole = ReportLogProbs(logits, *token, 5, scratch);
+      ASSERT_EQ(report.value().log_prob, whole.log_prob);
+      ASSERT_EQ(report->top.back().token, whole.top.back().token);
     }
+  }
+  EXPECT_GT(decided, draws / 4 * 3);
+}
+
+TEST(DrawListedToken, IsNotAskedWhereAnyTokenCanMatter) {
+  std::vector<SamplingOptions> all(4);
+  all[0].repetition_penalty = 0.9f;
+  all[1].presence_penalty = -0.1f;
+  all[2].top_n_sigma = 1;
+  all[3].typical_p = 0.9f;
+  for (SamplingOptions& options : all) {
+    options.temperature = 1;
+    EXPECT_EQ(Sampler(options, 100, 10).best_wish().count, 0u);
   }
 }
 

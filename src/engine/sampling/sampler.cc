@@ -75,11 +75,14 @@ Sampler::Sampler(SamplingOptions options, uint32_t vocab_size, uint32_t max_toke
   if (keeps_history_) history_.reserve(max_tokens);
 }
 
-uint32_t Sampler::largest_read() const {
-  if (!options_.logit_bias.empty() || options_.has_penalties() || options_.dry.on()) return 0;
-  if (options_.greedy()) return 1;
-  if (options_.top_k == 0 || options_.top_n_sigma > 0.0f) return 0;
-  return std::min(options_.top_k, vocab_size_) + static_cast<uint32_t>(options_.suppressed.size());
+BestWish Sampler::best_wish() const {
+  constexpr uint32_t kForLargest = 8;  // The first few may be forbidden.
+  if (takes_largest()) return {kForLargest};
+  const bool rewards_repeats = options_.repetition_penalty < 1.0f || options_.presence_penalty < 0.0f || options_.frequency_penalty < 0.0f;
+  if (rewards_repeats) return {};  // Any token might rise to the top.
+  if (options_.greedy()) return {kMaxBestLogits};
+  if (options_.top_n_sigma > 0.0f || options_.typical_p < 1.0f) return {};
+  return {kMaxBestLogits, options_.temperature};
 }
 
 bool Sampler::Suppresses(TokenId token) const {
@@ -159,7 +162,7 @@ void Sampler::PenalizeRecent(std::span<const TokenId> ahead, SamplerScratch& scr
   }
 }
 
-void Sampler::Adjust(std::span<const TokenId> ahead, SamplerScratch& scratch) const {
+uint32_t Sampler::Adjust(std::span<const TokenId> banned, std::span<const TokenId> ahead, std::span<const uint64_t> allowed, SamplerScratch& scratch) const {
   AdjustedRow& logits = scratch.adjusted;
   for (const auto& [id, bias] : options_.logit_bias) logits.Change(id) += bias;
   if (penalizes_all_) {
@@ -172,6 +175,9 @@ void Sampler::Adjust(std::span<const TokenId> ahead, SamplerScratch& scratch) co
              scratch.selection, scratch.dry, logits);
   }
   for (const TokenId id : options_.suppressed) logits.Change(id) = -INFINITY;
+  for (const TokenId id : banned) logits.Change(id) = -INFINITY;
+  if (!allowed.empty()) logits.Mask(allowed);
+  return logits.ArgMax();
 }
 
 TokenId Sampler::Sample(const LogitsRow& raw, uint64_t position, SamplerScratch& scratch,
@@ -180,28 +186,70 @@ TokenId Sampler::Sample(const LogitsRow& raw, uint64_t position, SamplerScratch&
   KV_CHECK_EQ(raw.values.size(), vocab_size_);
   AdjustedRow& logits = scratch.adjusted;
   logits.Reset(raw);
-  Adjust(ahead, scratch);
-  for (const TokenId id : banned) logits.Change(id) = -INFINITY;
-  if (!allowed.empty()) logits.Mask(allowed);
-  const uint32_t best = logits.ArgMax();
+  const uint32_t best = Adjust(banned, ahead, allowed, scratch);
   const float max = logits.value(best);
-  if (options_.greedy() || !std::isfinite(max)) return TokenId{static_cast<int32_t>(best)};
+  if (options_.greedy() || !std::isfinite(max)) return logits.TokenAt(best);
   return DrawToken(options_, max, position, scratch);
 }
 
-LogProbReport ReportLogProbs(const LogitsRow& logits, TokenId token, uint32_t top_count,
-                             SamplerScratch& scratch) {
-  const float log_sum = LogSumExp(logits);
+std::optional<TokenId> Sampler::Sample(const BestLogits& best, uint64_t position, SamplerScratch& scratch,
+                        std::span<const TokenId> banned, std::span<const TokenId> ahead,
+                        std::span<const uint64_t> allowed) const {
+  AdjustedRow& logits = scratch.adjusted;
+  logits.Reset(best);
+  const uint32_t first = Adjust(banned, ahead, allowed, scratch);
+  const float max = logits.value(first);
+  // Penalties and masks only lower a logit, and a bias raises it once.
+  const auto [floor, raw_max] = std::ranges::minmax(best.values);
+  Unlisted unlisted = {.ceiling = floor};
+  uint32_t raised = 0;
+  for (const auto& [id, bias] : options_.logit_bias) {
+    if (bias <= 0.0f || std::ranges::binary_search(best.ids, static_cast<uint32_t>(Index(id)))) continue;
+    unlisted.ceiling = std::max(unlisted.ceiling, floor + bias);
+    ++raised;
+  }
+  if (!(max > unlisted.ceiling) || !std::isfinite(max)) return std::nullopt;
+  if (options_.greedy()) return logits.TokenAt(first);
+
+  const auto weight = [&](float logit, float top) { return std::exp((double{logit} - top) / options_.temperature); };
+  const double raw_rest = best.mass - MassOf(best.values, raw_max, options_.temperature);
+  const double error = BestLogits::kMassError * best.mass, to_max = weight(raw_max, max);
+  unlisted.most_mass = (raw_rest + error) * to_max + raised * weight(unlisted.ceiling, max);
+  if (!std::isfinite(unlisted.most_mass)) return std::nullopt;
+  if (allowed.empty()) {
+    unlisted.least_mass = std::max(0.0, (raw_rest - error) * to_max - logits.unlisted_changes() * weight(floor, max));
+  }
+  return DrawListedToken(options_, max, unlisted, position, scratch);
+}
+
+namespace {
+
+// `index` is that of the chosen token in scratch.adjusted.
+LogProbReport ReportOf(float log_sum, uint32_t index, uint32_t top_count, SamplerScratch& scratch) {
+  AdjustedRow& logits = scratch.adjusted;
   LogProbReport report;
-  report.log_prob = logits.values[static_cast<size_t>(Index(token))] - log_sum;
-  const uint32_t count =
-      top_count == 0 ? 0 : TopK(logits, top_count, scratch.selection, scratch.ranking);
+  report.log_prob = logits.value(index) - log_sum;
+  const uint32_t count = top_count == 0 ? 0 : logits.TopK(top_count, scratch.selection, scratch.ranking);
   report.top.reserve(count);
-  for (uint32_t rank = 0; rank < count; ++rank) {
-    const uint32_t id = scratch.ranking[rank];
-    report.top.push_back({TokenId{static_cast<int32_t>(id)}, logits.values[id] - log_sum});
+  for (const uint32_t ranked : std::span(scratch.ranking).first(count)) {
+    report.top.push_back({logits.TokenAt(ranked), logits.value(ranked) - log_sum});
   }
   return report;
+}
+
+}  // namespace
+
+LogProbReport ReportLogProbs(const LogitsRow& logits, TokenId token, uint32_t top_count,
+                             SamplerScratch& scratch) {
+  scratch.adjusted.Reset(logits);
+  return ReportOf(LogSumExp(logits), static_cast<uint32_t>(Index(token)), top_count, scratch);
+}
+
+std::optional<LogProbReport> ReportLogProbs(const BestLogits& best, TokenId token, uint32_t top_count, SamplerScratch& scratch) {
+  const auto found = std::ranges::find(best.ids, static_cast<uint32_t>(Index(token)));
+  if (found == best.ids.end() || top_count > best.ids.size()) return std::nullopt;
+  scratch.adjusted.Reset(best);
+  return ReportOf(LogSumExp(best.maxima, best.sums), static_cast<uint32_t>(found - best.ids.begin()), top_count, scratch);
 }
 
 uint32_t RankOf(const LogitsRow& logits, TokenId token) {

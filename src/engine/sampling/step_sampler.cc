@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cmath>
+#include <utility>
 
 #include "base/check.h"
 #include "base/worker_team.h"
@@ -27,6 +28,7 @@ StepSampler::StepSampler(ModelRunner& runner, WorkerTeam* team, uint32_t max_sam
   }
   answers_.reserve(max_samples);
   tokens_.reserve(max_samples);
+  fetched_rows_.reserve(max_samples);
 }
 
 template <typename Body>
@@ -55,6 +57,7 @@ void StepSampler::FollowGrammars(const StepPlan& plan) {
     ++answers_.back().end;
     tokens_.emplace_back().token = kNotNeeded;
   }
+  if (std::ranges::any_of(answers_, &Answer::grammar)) std::ranges::sort(answers_, {}, &Answer::grammar);
   Share(answers_.size(), [&](uint32_t answer, SamplerScratch&) { FollowGrammarOf(plan, answer); });
 }
 
@@ -62,13 +65,16 @@ void StepSampler::FollowGrammars(const StepPlan& plan) {
 void StepSampler::FollowGrammarOf(const StepPlan& plan, uint32_t first_answer) {
   const Answer& first = answers_[first_answer];
   if (first.grammar == nullptr) return Prepare(plan, first);
-  const std::span<const Answer> all = answers_;
-  for (const Answer& earlier : all.first(first_answer)) {
-    if (earlier.grammar == first.grammar) return;
+  if (first_answer > 0 && answers_[first_answer - 1].grammar == first.grammar) return;
+  for (const Answer& answer : std::span(answers_).subspan(first_answer)) {
+    if (answer.grammar != first.grammar) return;
+    Prepare(plan, answer);
   }
-  for (const Answer& answer : all.subspan(first_answer)) {
-    if (answer.grammar == first.grammar) Prepare(plan, answer);
-  }
+}
+
+TokenId StepSampler::LargestOf(uint32_t row) const {
+  const std::optional<BestLogits> best = runner_.best_logits(row);
+  return TokenId{static_cast<int32_t>(best.has_value() ? best->ids[ArgMax(best->values)] : ArgMax(runner_.logits_row(row)))};
 }
 
 void StepSampler::Prepare(const StepPlan& plan, const Answer& answer) {
@@ -76,20 +82,13 @@ void StepSampler::Prepare(const StepPlan& plan, const Answer& answer) {
     const PlannedSample& sample = plan.samples[i];
     const bool decided = i > answer.begin && tokens_[i - 1].token != kUndecided;
     if (decided && tokens_[i - 1].token != sample.ahead.back()) return;
-    const LogitsRow logits = runner_.logits_row(sample.logits_row);
-    tokens_[i].token = sample.sequence->ChooseLargest(logits, sample.ahead).value_or(kUndecided);
+    const TokenId largest = sample.sequence->chooses_largest() ? LargestOf(sample.logits_row) : kUndecided;
+    tokens_[i].token = sample.sequence->ChooseLargest(largest, sample.ahead).value_or(kUndecided);
     if (tokens_[i].token == kUndecided) sample.sequence->Allow(sample.ahead, &masks_[i]);
   }
 }
 
 void StepSampler::Sample(const StepPlan& plan) {
-  // AllLogits uses the GPU, so the workers cannot call it.
-  for (size_t i = 0; i < plan.samples.size(); ++i) {
-    const PlannedSample& sample = plan.samples[i];
-    if (tokens_[i].token == kUndecided && sample.sequence->ReadsAll(sample.ahead)) {
-      runner_.AllLogits(sample.logits_row);
-    }
-  }
   scores_.clear();
   scores_.resize(plan.scores.size());
   Share(answers_.size() + scores_.size(), [&](uint32_t unit, SamplerScratch& scratch) {
@@ -97,13 +96,36 @@ void StepSampler::Sample(const StepPlan& plan) {
     const size_t score = unit - answers_.size();
     Score(plan.scores[score], scores_[score], scratch);
   });
+  std::erase_if(answers_, [](const Answer& answer) { return answer.begin == answer.end; });
+  if (answers_.empty()) return;
+  fetched_rows_.clear();
+  for (const Answer& answer : answers_) {
+    for (uint32_t i = answer.begin; i < answer.end; ++i) fetched_rows_.push_back(plan.samples[i].logits_row);
+  }
+  runner_.FetchLogits(fetched_rows_);
+  Share(answers_.size(), [&](uint32_t unit, SamplerScratch& scratch) { SampleAnswer(plan, answers_[unit], scratch); });
 }
 
-void StepSampler::SampleAnswer(const StepPlan& plan, const Answer& answer,
-                               SamplerScratch& scratch) {
-  for (uint32_t i = answer.begin; i < answer.end; ++i) {
+bool StepSampler::SampleAmongBest(const PlannedSample& sample, uint32_t index, const BestLogits& best, SamplerScratch& scratch) {
+  SampledToken& sampled = tokens_[index];
+  if (sampled.token == kUndecided) {
+    sampled.token = sample.sequence->ChooseAmong(masks_[index], best, scratch, sample.ahead).value_or(kUndecided);
+  }
+  if (sampled.token == kUndecided || !sample.want_logprobs) return sampled.token != kUndecided;
+  std::optional<LogProbReport> report = ReportLogProbs(best, sampled.token, sample.top_logprobs, scratch);
+  if (report.has_value()) sampled.logprobs = *std::move(report);
+  return report.has_value();
+}
+
+void StepSampler::SampleAnswer(const StepPlan& plan, Answer& answer, SamplerScratch& scratch) {
+  for (uint32_t i = std::exchange(answer.begin, answer.end); i < answer.end; ++i) {
     const PlannedSample& sample = plan.samples[i];
-    if (i > answer.begin && tokens_[i - 1].token != sample.ahead.back()) return;
+    if (!sample.ahead.empty() && tokens_[i - 1].token != sample.ahead.back()) return;
+    if (const std::optional<BestLogits> best = runner_.best_logits(sample.logits_row)) {
+      if (SampleAmongBest(sample, i, *best, scratch)) continue;
+      answer.begin = i;
+      return;
+    }
     const LogitsRow logits = runner_.logits_row(sample.logits_row);
     SampledToken& sampled = tokens_[i];
     sampled.is_finite = HasFiniteMaximum(logits);

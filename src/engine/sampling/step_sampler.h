@@ -3,7 +3,8 @@
 // It has two phases. The first does all that needs a grammar: it takes the largest logit where that
 // decides, and otherwise computes the mask. The answers of one grammar share its states, so one
 // worker takes all of them, and no lock is needed. The second phase applies masks and penalties,
-// draws, and computes log-probabilities. Any worker takes any answer there.
+// draws, and computes log-probabilities. Any worker takes any answer there. If a GPU has sent only a
+// row's best logits and they do not decide, the answer goes on after all such rows were fetched.
 //
 // Invariant: the tokens are those of Sequence::Choose, however many workers there are.
 // Thread: engine thread. A steady step allocates nothing but reports of log-probabilities.
@@ -52,13 +53,17 @@ class StepSampler {
   void Share(size_t unit_count, const Body& body);
   void FollowGrammarOf(const StepPlan& plan, uint32_t first_answer);
   void Prepare(const StepPlan& plan, const Answer& answer);
-  void SampleAnswer(const StepPlan& plan, const Answer& answer, SamplerScratch& scratch);
+  // Moves answer.begin to the first sample that needs its whole row, or else to the end.
+  void SampleAnswer(const StepPlan& plan, Answer& answer, SamplerScratch& scratch);
+  bool SampleAmongBest(const PlannedSample& sample, uint32_t index, const BestLogits& best, SamplerScratch& scratch);
+  TokenId LargestOf(uint32_t row) const;
   void Score(const PlannedScore& score, SampledToken& result, SamplerScratch& scratch) const;
 
   ModelRunner& runner_;
   WorkerTeam* const team_;
   std::vector<SamplerScratch> scratch_;  // By worker.
-  std::vector<Answer> answers_;
+  std::vector<Answer> answers_;  // Those of one grammar are neighbours.
+  std::vector<uint32_t> fetched_rows_;
   std::vector<std::vector<uint64_t>> masks_;  // By sample; empty: all tokens are allowed.
   std::vector<SampledToken> tokens_;
   std::vector<SampledToken> scores_;

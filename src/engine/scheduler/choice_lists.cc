@@ -86,21 +86,30 @@ void ChoiceLists::Move(Choice& choice, ChoiceState to) {
   if (HasSequence(from) && !HasSequence(to)) kv_.Close(choice.kv);
 }
 
+// The order seldom changes, so each key is usually computed only once.
+template <typename KeyOf>
+void ChoiceLists::SortRunning(const KeyOf& key_of) {
+  if (running_.empty()) return;
+  auto before = key_of(*running_.front());
+  const bool is_sorted = std::all_of(running_.begin() + 1, running_.end(), [&](const Choice* choice) {
+    const auto own = key_of(*choice);
+    return std::exchange(before, own) < own;
+  });
+  if (!is_sorted) std::ranges::sort(running_, {}, [&](const Choice* one) { return key_of(*one); });
+}
+
 // This takes two sorts, because RanksBefore needs each choice's position within its key and its
 // client, and those positions follow from the precedence.
 void ChoiceLists::Rank() {
-  std::ranges::sort(running_, {},
-                    [](const Choice* one) { return PrecedenceOf(*one, Resource::kMemory); });
-  for (size_t i = 0; i < running_.size(); ++i) {
-    Choice& choice = *running_[i];
-    choice.place_in_key = choice.place_in_client = 0;
-    for (const Choice* before : std::span(running_).first(i)) {
-      choice.place_in_key += before->request->want.tenant == choice.request->want.tenant ? 1 : 0;
-      choice.place_in_client += before->request->party == choice.request->party ? 1 : 0;
-    }
+  SortRunning([](const Choice& one) { return PrecedenceOf(one, Resource::kMemory); });
+  for (const Choice* choice : running_) {
+    choice->request->party->ranked_count = choice->request->party->parent->ranked_count = 0;
   }
-  std::sort(running_.begin(), running_.end(),
-            [](const Choice* a, const Choice* b) { return RanksBefore(*a, *b); });
+  for (Choice* choice : running_) {
+    choice->place_in_client = choice->request->party->ranked_count++;
+    choice->place_in_key = choice->request->party->parent->ranked_count++;
+  }
+  SortRunning(MemoryRankOf);
 }
 
 }  // namespace kvasir

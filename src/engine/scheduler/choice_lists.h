@@ -38,6 +38,9 @@ class ChoiceLists {
   size_t place_count() const { return running_.size() + loading_.size(); }
 
  private:
+  template <typename KeyOf>
+  void SortRunning(const KeyOf& key_of);
+
   KvCache& kv_;
   BlocksInFlight& in_flight_;
   Turns& turns_;

@@ -45,13 +45,13 @@ uint32_t RowsForEncoding(const Choice& choice, const StepCost& cost) {
 }
 
 void PromptOrder::Sort(std::span<Choice*> prompts) {
-  const auto order = [&](const Choice* choice) {
-    return std::pair(UrgencyOf(*choice, Resource::kStep),
-                     choice->remaining(kv_) + RowsForEncoding(*choice, cost_));
-  };
-  std::ranges::sort(prompts, [&](const Choice* a, const Choice* b) {
-    return order(a) != order(b) ? order(a) < order(b) : RanksBefore(*a, *b);
-  });
+  keyed_.clear();
+  for (Choice* choice : prompts) {
+    keyed_.emplace_back(UrgencyOf(*choice, Resource::kStep), choice->remaining(kv_) + RowsForEncoding(*choice, cost_),
+                        static_cast<uint32_t>(keyed_.size()), choice);
+  }
+  std::ranges::sort(keyed_);
+  for (size_t i = 0; i < prompts.size(); ++i) prompts[i] = std::get<Choice*>(keyed_[i]);
   prompts_ = prompts;
   has_passer_ = false;
   owed_ = FindOwed();

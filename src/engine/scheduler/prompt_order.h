@@ -17,8 +17,11 @@
 
 #include <cstdint>
 #include <span>
+#include <tuple>
+#include <vector>
 
 #include "engine/scheduler/active_request.h"
+#include "engine/scheduler/precedence.h"
 #include "engine/scheduler/step_cost.h"
 #include "kv/kv_cache.h"
 
@@ -30,9 +33,9 @@ uint32_t RowsForEncoding(const Choice& choice, const StepCost& cost);
 class PromptOrder {
  public:
   // The references must outlive it.
-  PromptOrder(const KvCache& kv, const StepCost& cost) : kv_(kv), cost_(cost) {}
+  PromptOrder(const KvCache& kv, const StepCost& cost, uint32_t max_batch) : kv_(kv), cost_(cost) { keyed_.reserve(max_batch); }
 
-  // REQUIRES: there are prompts, and they stay in place during the calls of NoteRows.
+  // REQUIRES: there are prompts, in the order of RanksBefore, and they stay in place during the calls of NoteRows.
   void Sort(std::span<Choice*> prompts);
   // Whether the last Sort has put this prompt first for its share.
   bool IsOwed(const Choice& prompt) const { return &prompt == owed_; }
@@ -47,6 +50,8 @@ class PromptOrder {
 
   const KvCache& kv_;
   const StepCost& cost_;
+  // By urgency, rows and rank.
+  std::vector<std::tuple<Urgency, uint32_t, uint32_t, Choice*>> keyed_;
   std::span<Choice*> prompts_;
   Choice* owed_ = nullptr;
   bool has_passer_ = false;          // A prompt that is not owed has rows in this step.

@@ -18,6 +18,7 @@
 
 #include "base/repeats_for_test.h"
 #include "base/rng.h"
+#include "engine/sampling/best_logits_for_test.h"
 #include "engine/scheduler/scheduler.h"
 #include "engine/stores/store_client.h"
 #include "model/testing/fake_runner.h"
@@ -282,14 +283,14 @@ class Harness {
           << "a wrong KV was read";
       const std::vector<float> row = Repetitive(logits, before);
       std::optional<TokenId> token;
-      if (const uint32_t count = owners[sample.logits_row]->largest_only; count > 0) {
-        ASSERT_FALSE(sample.want_logprobs);
-        const std::vector<float> largest = LargestOnly(row, count);
-        token = sample.sequence->ChooseLargest(largest, sample.ahead);
-        if (!token.has_value() && !sample.sequence->ReadsAll(sample.ahead)) {
-          token = sample.sequence->Choose(largest, scratch, sample.ahead);
+      const BestWish wish = owners[sample.logits_row]->best;
+      if (const ListedLogits listed(row, wish); !listed.empty()) {
+        const BestLogits best = listed.view();
+        token = sample.sequence->ChooseLargest(TokenId{static_cast<int32_t>(ArgMax(row))}, sample.ahead);
+        if (!token.has_value()) {
+          sample.sequence->Allow(sample.ahead, &scratch.allowed);
+          token = sample.sequence->ChooseAmong(scratch.allowed, best, scratch, sample.ahead);
         }
-        ASSERT_TRUE(token.has_value() || owners[sample.logits_row]->may_read_all);
         largest_only_samples_ += token.has_value() ? 1 : 0;
       }
       // Whether the guess was right must not matter here: Commit sorts that out.
@@ -299,7 +300,7 @@ class Harness {
     for (size_t i = 0; i < scores.size(); ++i) {
       const PlannedScore& score = plan.scores[i];
       ASSERT_EQ(owners[score.logits_row]->hidden_only, score.want_hidden);
-      ASSERT_TRUE(score.want_hidden || owners[score.logits_row]->largest_only == 0);
+      ASSERT_TRUE(score.want_hidden || owners[score.logits_row]->best.count == 0);
       const std::span<const float> hidden = runner_->hidden(score.logits_row);
       scores[i] = {score.next, {}, {hidden.begin(), hidden.end()}};
       scores[i].logprobs.log_prob = hidden[static_cast<size_t>(Index(score.next))];
@@ -409,15 +410,6 @@ class Harness {
       rows.insert(rows.end(), sequence.tokens.size() - sequence.logits_begin, &sequence);
     }
     return rows;
-  }
-
-  // As a runner may that was asked for no more: whatever reads the others goes wrong.
-  static std::vector<float> LargestOnly(std::vector<float> row, uint32_t count) {
-    std::vector<float> sorted = row;
-    std::sort(sorted.begin(), sorted.end(), std::greater<>());
-    const float least = sorted[std::min<size_t>(count, sorted.size()) - 1];
-    for (float& logit : row) logit = logit < least ? least - 0.5f : logit;
-    return row;
   }
 
   Result Alone(const GenerateRequest& request, uint32_t choice) {

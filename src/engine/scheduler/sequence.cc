@@ -114,11 +114,10 @@ Sequence::Chunk Sequence::NextChunk(uint32_t computed, uint32_t max_tokens) cons
   return chunk;
 }
 
-std::optional<TokenId> Sequence::ChooseLargest(const LogitsRow& logits,
+std::optional<TokenId> Sequence::ChooseLargest(TokenId largest,
                                                std::span<const TokenId> ahead) const {
   if (const std::optional<TokenId> dictated = Dictated(ahead)) return dictated;
   if (!chooses_largest()) return std::nullopt;
-  const TokenId largest{static_cast<int32_t>(ArgMax(logits))};
   if (IsBarred(largest, ahead)) return std::nullopt;
   if (!matcher_.has_value()) return largest;
   GrammarMatcher matcher = *matcher_;
@@ -151,14 +150,23 @@ void Sequence::Allow(std::span<const TokenId> ahead, std::vector<uint64_t>* mask
   }
 }
 
+// As in ForcedToken, no bias forbids the only token that the grammar allows.
+std::optional<TokenId> Sequence::OnlyAllowed(std::span<const uint64_t> mask, std::span<const TokenId> ahead) const {
+  if (options_.sampling.logit_bias.empty()) return std::nullopt;
+  const std::optional<TokenId> only = OnlyTokenOf(mask);
+  return only.has_value() && !IsBarred(*only, ahead) ? only : std::nullopt;
+}
+
 TokenId Sequence::ChooseAmong(std::span<const uint64_t> mask, const LogitsRow& logits,
                               SamplerScratch& scratch, std::span<const TokenId> ahead) const {
-  // As in ForcedToken, no bias forbids the only token that the grammar allows.
-  if (!options_.sampling.logit_bias.empty()) {
-    const std::optional<TokenId> only = OnlyTokenOf(mask);
-    if (only.has_value() && !IsBarred(*only, ahead)) return *only;
-  }
+  if (const std::optional<TokenId> only = OnlyAllowed(mask, ahead)) return *only;
   return sampler_.Sample(logits, known_.size() + ahead.size(), scratch, Banned(ahead), ahead, mask);
+}
+
+std::optional<TokenId> Sequence::ChooseAmong(std::span<const uint64_t> mask, const BestLogits& best,
+                              SamplerScratch& scratch, std::span<const TokenId> ahead) const {
+  if (const std::optional<TokenId> only = OnlyAllowed(mask, ahead)) return only;
+  return sampler_.Sample(best, known_.size() + ahead.size(), scratch, Banned(ahead), ahead, mask);
 }
 
 bool Sequence::Follow(TokenId token, GrammarMatcher& matcher) const {

@@ -66,28 +66,23 @@ class Sequence {
   void Allow(std::span<const TokenId> ahead, std::vector<uint64_t>* mask) const;
   TokenId ChooseAmong(std::span<const uint64_t> mask, const LogitsRow& logits,
                       SamplerScratch& scratch, std::span<const TokenId> ahead) const;
+  // The same token, or nullopt if it needs the whole row.
+  std::optional<TokenId> ChooseAmong(std::span<const uint64_t> mask, const BestLogits& best, SamplerScratch& scratch, std::span<const TokenId> ahead) const;
   const Grammar* grammar() const { return options_.grammar.get(); }  // Null: any text.
 
-  // How many of the largest logits Choose reads, as long as ReadsAll is false; 0: all.
-  uint32_t largest_read() const {
-    return matcher_.has_value() && !chooses_largest() ? 0 : sampler_.largest_read();
-  }
-  // Whether the most probable of the next tokens may be forbidden, so that Choose needs all logits.
-  bool MayForbidTokens() const {
-    return matcher_.has_value() || !MayEndAfter({}) ||
-           (!options_.sampling.suppressed.empty() && chooses_largest());
-  }
-  // Whether Choose needs all logits for this token, because some of the largest may not be allowed.
-  bool ReadsAll(std::span<const TokenId> ahead) const {
-    return chooses_largest() || matcher_.has_value() || !MayEndAfter(ahead);
+  // The best logits that usually decide the next token. A grammar may forbid many of them.
+  BestWish best_wish() const {
+    BestWish wish = sampler_.best_wish();
+    if (matcher_.has_value() && wish.count > 0) wish.count = kMaxBestLogits;
+    return wish;
   }
 
   // Whether ChooseLargest may know the token.
   bool chooses_largest() const { return sampler_.takes_largest(); }
   // Returns the same token as Choose if the budget of thoughts dictates it, or if the largest logit
   // alone decides the choice and its token is allowed; otherwise nullopt.
-  // Reads no other logit, and needs no mask of the grammar.
-  std::optional<TokenId> ChooseLargest(const LogitsRow& logits,
+  // Needs no mask of the grammar.
+  std::optional<TokenId> ChooseLargest(TokenId largest,
                                        std::span<const TokenId> ahead = {}) const;
 
   // The next token if the grammar or the budget of thoughts leaves only one: Choose returns it for
@@ -132,6 +127,7 @@ class Sequence {
     return known_.size() + ahead.size() - prompt_tokens_ >= options_.min_new_tokens;
   }
   // Whether the model's makers or min_new_tokens forbid `token` after `ahead`.
+  std::optional<TokenId> OnlyAllowed(std::span<const uint64_t> mask, std::span<const TokenId> ahead) const;
   bool IsBarred(TokenId token, std::span<const TokenId> ahead) const;
   // The ends before min_new_tokens, and the opener of thoughts once their budget has closed them.
   std::span<const TokenId> Banned(std::span<const TokenId> ahead) const;

@@ -15,6 +15,8 @@
 namespace kvasir {
 namespace {
 
+TokenId LargestOf(const LogitsRow& logits) { return TokenId{static_cast<int32_t>(ArgMax(logits))}; }
+
 class SequenceTest : public testing::Test {
  protected:
   SequenceTest() : tokenizer_(SmallBpeVocabulary().Create()) {}
@@ -83,8 +85,8 @@ TEST_F(SequenceTest, AStopTokenEndsTheAnswerButNotBeforeTheLeastLength) {
   std::vector<float> logits(vocab());
   logits[Index(ByteIds("c")[0])] = 2.0f;
   logits[Index(ByteIds("a")[0])] = 1.0f;
-  EXPECT_FALSE((*sequence)->ChooseLargest(logits).has_value());
-  EXPECT_EQ((*sequence)->ChooseLargest(logits, ByteIds("aa")), ByteIds("c")[0]);
+  EXPECT_FALSE((*sequence)->ChooseLargest(LargestOf(logits)).has_value());
+  EXPECT_EQ((*sequence)->ChooseLargest(LargestOf(logits), ByteIds("aa")), ByteIds("c")[0]);
   SamplerScratch scratch(vocab());
   std::string text;
   while (!(*sequence)->finished())
@@ -152,12 +154,12 @@ TEST_F(SequenceTest, NothingEndsGenerationBeforeTheLeastNumberOfTokens) {
     for (int i = 0; i < 3; ++i) {
       const TokenId token = (*sequence)->Choose(logits, scratch);
       EXPECT_EQ(token, x) << "token " << i;
-      EXPECT_EQ((*sequence)->ChooseLargest(logits), std::nullopt);
+      EXPECT_EQ((*sequence)->ChooseLargest(LargestOf(logits)), std::nullopt);
       (*sequence)->Append(token);
     }
     const TokenId last = (*sequence)->Choose(logits, scratch);
     EXPECT_TRUE(tokenizer_->IsEndOfGeneration(last));
-    EXPECT_EQ((*sequence)->ChooseLargest(logits),
+    EXPECT_EQ((*sequence)->ChooseLargest(LargestOf(logits)),
               temperature == 0.0f ? std::optional(last) : std::nullopt);
     (*sequence)->Append(last);
     EXPECT_EQ((*sequence)->finish_reason(), FinishReason::kStop);
@@ -178,17 +180,6 @@ TEST_F(SequenceTest, ChoosesTheLargestOnlyWithoutAnyOptionThatReadsOthers) {
   others[3].sampling.frequency_penalty = 0.1f;
   others[4].sampling.logit_bias = {{TokenId{1}, 1.0f}};
   for (size_t i = 0; i < others.size(); ++i) EXPECT_FALSE(chooses_largest(others[i])) << i;
-
-  const auto largest_read = [&](const SequenceOptions& options) {
-    return (*Create(Ids("hello"), options))->largest_read();
-  };
-  EXPECT_EQ(largest_read({}), 1u);
-  for (SequenceOptions& options : others) {
-    EXPECT_EQ(largest_read(options), 0u);
-    options.sampling.top_k = 5;
-  }
-  EXPECT_EQ(largest_read(others[0]), 5u);
-  for (size_t i = 1; i < others.size(); ++i) EXPECT_EQ(largest_read(others[i]), 0u) << i;
 }
 
 TEST_F(SequenceTest, AGrammarDecidesWhatMayComeAndWhenItEnds) {
@@ -209,7 +200,7 @@ TEST_F(SequenceTest, AGrammarDecidesWhatMayComeAndWhenItEnds) {
       // Make some letter of the words likely.
       logits[static_cast<size_t>(Index(ByteIds(std::string(1, "helowrd"[rng.Below(7)]))[0]))] = 20;
       const TokenId token = (*sequence)->Choose(logits, scratch);
-      const std::optional<TokenId> largest = (*sequence)->ChooseLargest(logits);
+      const std::optional<TokenId> largest = (*sequence)->ChooseLargest(LargestOf(logits));
       EXPECT_EQ(largest.value_or(token), token);
       largest_allowed += largest.has_value() ? 1 : 0;
       text += (*sequence)->Append(token);

@@ -1,6 +1,7 @@
 #include "engine/scheduler/step_cost.h"
 
 #include <algorithm>
+#include <bit>
 #include <cmath>
 
 #include "base/check.h"
@@ -15,12 +16,11 @@ constexpr uint64_t kFresh =
 constexpr double kDrift = 1.0 / 512.0;  // others do, by this share a step.
 constexpr uint64_t kRenewed = 128;      // A time is known if it was measured within so many steps
 constexpr uint32_t kEnough = 3;         // and so many times.
-constexpr double kRowShare = 0.1;       // What another row adds to a step of one, if unknown.
+// If unknown, another row adds this share of its arithmetic to a step that waits for memory.
+constexpr double kRowShare = 0.8;
 constexpr double kMaxSurprise =
     2.0;  // A single step counts for at most so many times its prediction.
 
-// Reading a weight from memory takes about as long as so many multiply-accumulates.
-constexpr double kMacsPerRead = 8.0;
 // A step of few rows waits for memory while its arithmetic is idle. Prompt rows use that time, except
 // for this share: between 0.3 and 0.7 with the kernels for x86.
 constexpr double kLostShare = 0.5;
@@ -50,72 +50,90 @@ StepCost::StepCost(const Options& options)
   KV_CHECK_GT(options.initial_macs_per_us, 0.0);
 }
 
-double StepCost::ExpertsRead(uint32_t rows) const {
+double StepCost::ExpertsRead(double rows) const {
   if (options_.expert_macs == 0.0) return 1.0;
   return (1.0 - std::pow(1.0 - options_.chosen_share, rows)) / options_.chosen_share;
 }
 
-double StepCost::ShapeOf(uint32_t rows) const {
+double StepCost::ShapeOf(double rows) const {
   const double in_experts = options_.expert_macs / options_.linear_macs;
-  const double arithmetic = 1.0 + kRowShare * (rows - 1);
+  const double arithmetic = 1.0 + kRowShare / options_.device.macs_per_read() * (rows - 1);
   return arithmetic + in_experts * std::max(0.0, ExpertsRead(rows) - arithmetic);
 }
 
 double StepCost::LinearWork(uint32_t rows) const {
-  const double waiting = std::max(0.0, kMacsPerRead * ExpertsRead(rows) - rows);
+  if (options_.expert_macs == 0.0) return rows * options_.linear_macs;
+  const double waiting = std::max(0.0, options_.device.macs_per_read() * ExpertsRead(rows) - rows);
   return rows * options_.linear_macs + waiting * options_.expert_macs;
 }
 
-void StepCost::ObserveDecode(uint32_t rows, TimeUs elapsed_us) {
-  if (rows == 0 || rows > kMaxRows || elapsed_us <= 0) return;
+uint32_t StepCost::SizeOf(uint32_t rows) {
+  if (rows <= kExactRows) return rows;
+  const auto doublings = static_cast<uint32_t>(std::bit_width((rows - 1) / kExactRows)) - 1;
+  const uint32_t quarter = ((rows - 1) >> doublings) % kExactRows / (kExactRows / 4);
+  return std::min(kExactRows + 1 + 4 * doublings + quarter, kSizes - 1);
+}
+
+double StepCost::ContextFactor(uint32_t rows, uint32_t guess_rows) const {
+  return 1.0 + options_.context_share * stream_context_ * (rows - guess_rows) / ShapeOf(rows);
+}
+
+void StepCost::ObserveDecode(uint32_t rows, TimeUs elapsed_us, uint32_t guess_rows) {
+  if (rows == 0 || elapsed_us <= 0) return;
+  double elapsed = static_cast<double>(elapsed_us) / ContextFactor(rows, guess_rows);
   // A step that a neighbour disturbed must not spoil its number of rows for long.
-  const double expected = decode_measured_ ? PredictDecode(rows) : static_cast<double>(elapsed_us);
-  const double elapsed =
-      std::clamp(static_cast<double>(elapsed_us), expected / kMaxSurprise, expected * kMaxSurprise);
-  double& average = average_us_[rows];
+  const double expected = decode_measured_ ? PredictWithoutContext(rows) : elapsed;
+  elapsed = std::clamp(elapsed, expected / kMaxSurprise, expected * kMaxSurprise);
+  Size& own = sizes_[SizeOf(rows)];
   // What drifted is an estimate: the first measurement puts it right at once.
-  average = IsFresh(rows) ? average + kSmoothing * (elapsed - average) : elapsed;
+  const bool is_fresh = IsFresh(own);
+  own.us = is_fresh ? own.us + kSmoothing * (elapsed - own.us) : elapsed;
+  own.rows = is_fresh ? own.rows + kSmoothing * (rows - own.rows) : rows;
+  own.count = std::min(own.count + 1, kEnough);
+  own.measured_at = ++step_count_;
   decode_measured_ = true;
-  count_[rows] = std::min(count_[rows] + 1, kEnough);
-  measured_at_[rows] = ++step_count_;
-  for (uint32_t other = 1; other <= kMaxRows; ++other) {
-    if (average_us_[other] == 0.0 || IsFresh(other)) continue;
-    const double assumed = average * ShapeOf(other) / ShapeOf(rows);
-    average_us_[other] += kDrift * (assumed - average_us_[other]);
+  for (Size& other : sizes_) {
+    if (other.us == 0.0 || IsFresh(other)) continue;
+    const double assumed = own.us * ShapeOf(other.rows) / ShapeOf(own.rows);
+    other.us += kDrift * (assumed - other.us);
   }
 }
 
-bool StepCost::IsFresh(uint32_t rows) const {
-  return average_us_[rows] > 0.0 && step_count_ - measured_at_[rows] < kFresh;
+bool StepCost::IsFresh(const Size& size) const {
+  return size.us > 0.0 && step_count_ - size.measured_at < kFresh;
 }
 
 bool StepCost::KnowsDecode(uint32_t rows) const {
-  if (!decode_measured_ || rows > kMaxRows) return true;
-  return count_[rows] == kEnough && step_count_ - measured_at_[rows] < kRenewed;
+  const Size& size = sizes_[SizeOf(rows)];
+  return !decode_measured_ || (size.count == kEnough && step_count_ - size.measured_at < kRenewed);
 }
 
-double StepCost::PredictDecode(uint32_t rows) const {
+double StepCost::PredictDecode(uint32_t rows, uint32_t guess_rows) const {
   KV_CHECK_GT(rows, 0u);
+  return PredictWithoutContext(rows) * ContextFactor(rows, guess_rows);
+}
+
+double StepCost::PredictWithoutContext(uint32_t rows) const {
   if (!decode_measured_) return ShapeOf(rows);
-  const uint32_t within = std::min(rows, kMaxRows);
-  uint32_t below = within, above = within;
-  while (below > 0 && average_us_[below] == 0.0) --below;
-  while (above <= kMaxRows && average_us_[above] == 0.0) ++above;
-  const double beyond = ShapeOf(rows) / ShapeOf(within);  // 1 up to kMaxRows.
-  if (below == above) return average_us_[below] * beyond;
-  if (below == 0) return average_us_[above] * ShapeOf(rows) / ShapeOf(above);
-  if (above > kMaxRows) {
-    // No larger step was ever measured. Assume that rows are cheap up to twice the measured number,
-    // so that sizes are tried by doubling. Beyond that, assume the worst: time grows like the rows.
-    const uint32_t cheap = std::min(rows, 2 * below);
-    return average_us_[below] * ShapeOf(cheap) / ShapeOf(below) * rows / cheap;
+  uint32_t first = SizeOf(rows), last = first;
+  while (first > 0 && (sizes_[first].us == 0.0 || sizes_[first].rows > rows)) --first;
+  while (last < kSizes && sizes_[last].rows < rows) ++last;
+  const Size& below = sizes_[first];
+  if (first == last) return below.us;
+  if (last == kSizes) {
+    // No larger step was ever measured. Assume that rows are cheap up to twice the measured number, so
+    // that sizes are tried by doubling, or while the device surely waits for its memory. Beyond that,
+    // assume the worst: time grows like the rows.
+    const double cheap = std::min<double>(rows, std::max(2 * below.rows, options_.device.macs_per_read() / 4));
+    return below.us * ShapeOf(cheap) / ShapeOf(below.rows) * rows / cheap;
   }
-  const double share = static_cast<double>(within - below) / (above - below);
-  return average_us_[below] + share * (average_us_[above] - average_us_[below]);
+  const Size& above = sizes_[last];
+  if (first == 0) return above.us * ShapeOf(rows) / ShapeOf(above.rows);
+  return below.us + (rows - below.rows) / (above.rows - below.rows) * (above.us - below.us);
 }
 
 double StepCost::PredictGuessing(uint32_t stream_count, uint32_t rows) const {
-  return stream_count == 1 && lone_.is_measured() ? lone_.Predict(rows) : PredictDecode(rows);
+  return stream_count == 1 && lone_.is_measured() ? lone_.Predict(rows) : PredictDecode(rows, rows - stream_count);
 }
 
 double StepCost::Work(uint32_t rows, uint32_t depth) const {
@@ -140,7 +158,7 @@ uint32_t StepCost::RowsWithin(double budget_us, uint32_t depth, uint32_t limit) 
 
 double StepCost::OverheadRows(uint32_t stream_count, double streams_work) const {
   // A step with a piece of a prompt reads about all experts.
-  const double experts = kMacsPerRead * options_.expert_macs / options_.chosen_share;
+  const double experts = options_.device.macs_per_read() * options_.expert_macs / options_.chosen_share;
   const double experts_rows = kLostShare * experts / options_.linear_macs;
   if (!decode_measured_ || !rate_measured_) return kAssumedOverheadRows + experts_rows;
   const double alone = PredictDecode(std::max(stream_count, 1u)) * macs_per_us_;

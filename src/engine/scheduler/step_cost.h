@@ -1,8 +1,9 @@
 // StepCost: predicts how long a step takes, learned from steps that were measured.
 //
 // Steps without prompts are small: neither bytes nor arithmetic alone decide, and kernels change
-// their shape. So each number of rows has a time of its own, an average of measured steps. Numbers
-// that were never measured are estimated from their neighbours, and averages that were not renewed
+// their shape. So each number of rows up to 64 has a time of its own, an average of measured steps,
+// and so have four ranges in each doubling beyond. Times are kept as if the streams had no context,
+// and scaled by the bytes of KV that they read. Numbers that were never measured are estimated from their neighbours, and averages that were not renewed
 // for long drift back to that estimate, so that a machine or a context that has changed is tried
 // again.
 //
@@ -46,6 +47,8 @@ class StepCost {
     double initial_macs_per_us = 5e4;
     double expert_macs = 0.0;   // The share of linear_macs in routed experts.
     double chosen_share = 1.0;  // The share of those experts that one row uses.
+    // The bytes of KV that a stream reads for each token of its context, over those of the weights.
+    double context_share = 0.0;
     DeviceProfile device = {};
     bool knows_rate = false;  // Otherwise initial_macs_per_us is a guess, and may be far off.
     bool unpacks_weights =
@@ -55,19 +58,19 @@ class StepCost {
 
   // Steps without prompts.
 
-  static constexpr uint32_t kMaxRows = 64;  // Larger steps are not told apart.
-  // Ignored: 0 rows or time, and more than kMaxRows.
-  void ObserveDecode(uint32_t rows, TimeUs elapsed_us);
+  // The streams' mean context from now on.
+  void SetStreamContext(double tokens) { stream_context_ = tokens; }
+  // `guess_rows` of the rows read no further context. Ignored: 0 rows or time.
+  void ObserveDecode(uint32_t rows, TimeUs elapsed_us, uint32_t guess_rows = 0);
   // In microseconds once any such step was measured; before that in some unit. Above 0.
   // REQUIRES: rows > 0.
-  double PredictDecode(uint32_t rows) const;
+  double PredictDecode(uint32_t rows, uint32_t guess_rows = 0) const;
   bool decode_measured() const { return decode_measured_; }
-  // Whether PredictDecode(rows) rests on several measurements, one of them recent. Also true where
-  // waiting for a measurement is pointless: above kMaxRows, and while there is no measurement at
-  // all.
+  // Whether PredictDecode(rows) rests on several measurements, one of them recent. Also true
+  // while there is no measurement at all, because waiting for one is pointless.
   bool KnowsDecode(uint32_t rows) const;
-  // Whether a step of so many rows was measured lately. REQUIRES: rows <= kMaxRows.
-  bool IsFresh(uint32_t rows) const;
+  // Whether a step of so many rows was measured lately.
+  bool IsFresh(uint32_t rows) const { return IsFresh(sizes_[SizeOf(rows)]); }
   // Called beside ObserveDecode for a step of one stream and its guesses.
   void ObserveLoneStream(uint32_t rows, TimeUs elapsed_us) { lone_.Observe(rows, elapsed_us); }
   // As PredictDecode, to decide about the guesses of `stream_count` streams. `rows` includes their own.
@@ -108,19 +111,30 @@ class StepCost {
   double assumed_depth_cost() const { return options_.attention_macs / options_.linear_macs; }
 
  private:
+  // What is known of the steps of one number of rows, or of a range.
+  struct Size {
+    double rows = 0, us = 0;   // Averages; 0: never measured.
+    uint32_t count = 0;        // Measurements, up to kEnough.
+    uint64_t measured_at = 0;  // The last measured step.
+  };
+  static constexpr uint32_t kExactRows = 64, kSizes = kExactRows + 4 * 6 + 1;
+
+  static uint32_t SizeOf(uint32_t rows);
+  bool IsFresh(const Size& size) const;
+  double ContextFactor(uint32_t rows, uint32_t guess_rows) const;
+  double PredictWithoutContext(uint32_t rows) const;
   // The experts that `rows` rows read, in units of those of one row.
-  double ExpertsRead(uint32_t rows) const;
+  double ExpertsRead(double rows) const;
   // The time that is assumed for a step without prompts, relative to a step of one row.
-  double ShapeOf(uint32_t rows) const;
+  double ShapeOf(double rows) const;
   // The work of prompt rows, without their attention.
   double LinearWork(uint32_t rows) const;
   void LearnRate(double work, TimeUs elapsed_us);
 
   Options options_;
   LoneStreamCost lone_;
-  std::array<double, kMaxRows + 1> average_us_{};     // By rows; 0: never measured.
-  std::array<uint32_t, kMaxRows + 1> count_{};        // By rows: measurements, up to kEnough.
-  std::array<uint64_t, kMaxRows + 1> measured_at_{};  // By rows: the last measured step.
+  std::array<Size, kSizes> sizes_{};
+  double stream_context_ = 0;
   uint64_t step_count_ = 0;
   bool decode_measured_ = false;
   bool rate_measured_ = false;

@@ -46,6 +46,8 @@ struct Party {
   int64_t best_flex_priority = 0;   // The same among its flex choices.
   Choice* first_in_line = nullptr;  // A key's next choice.
 
+  uint32_t ranked_count = 0;  // ChoiceLists::Rank counts its running choices here.
+
   JobTurn job_turn;
   uint64_t job_ran_in_step = 0;  // The last step in which JobTime gave its job rows.
 };

@@ -151,6 +151,8 @@ inline V ScaleOrZero(Mask keep, V p, V shifted, V n) {
 #pragma clang force_cuda_host_device end
 #endif
 
+__device__ inline float Capped(float x, float cap) { return cap * math::Tanh(x * (1.0f / cap)); }
+
 }  // namespace kvasir::gpu
 
 #endif  // KVASIR_GPU_KERNELS_NUMBERS_H_

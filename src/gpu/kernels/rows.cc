@@ -1,5 +1,6 @@
 // The kernels that work row by row: norms, activations and logits. Their arithmetic is that of
 // kernels/rows/row_ops.inl.
+#include "gpu/kernels/logits.h"
 #include "gpu/kernels/activations.h"
 
 namespace kvasir::gpu {
@@ -88,8 +89,6 @@ __device__ void Normalize(const NormalizeParams& p) {
   });
 }
 
-__device__ float Capped(float x, float cap) { return cap * math::Tanh(x * (1.0f / cap)); }
-
 __device__ Eight Activated(const ActivateParams& p, Eight gates, const Eight& ups) {
   const auto apply = [&](auto gated) {
 #pragma unroll
@@ -144,93 +143,6 @@ __device__ void PatchInput(const PatchParams& p) {
   for (uint32_t i = Lane(); i < run.count; i += 32) p.input[run.to + i] = p.input[run.from + i];
 }
 
-// A lane's share of a block of logits is kLaneLogits values, 32 apart.
-constexpr uint32_t kLaneLogits = kLogitsBlock / 32;
-
-__device__ Vector<float, kLaneLogits> LoadLogits(const LogitsParams& p, uint32_t first_token) {
-  Vector<float, kLaneLogits> logits;
-#pragma unroll
-  for (uint32_t i = 0; i < kLaneLogits; ++i) {
-    const uint32_t token = first_token + 32 * i;
-    logits[i] = token < p.vocab ? p.logits[size_t{blockIdx.x} * p.stride + token] : 0;
-  }
-  return logits;
-}
-
-__device__ void FinishLogits(const LogitsParams& p) {
-  StartNextKernel();
-  const uint32_t blocks = DivideUp(p.vocab, kLogitsBlock), block = blockIdx.y * kRowWarps + Warp();
-  WaitForEarlierKernels();
-  if (block >= blocks) return;
-  const uint32_t first = block * kLogitsBlock + Lane();
-  Vector<float, kLaneLogits> logits = LoadLogits(p, first);
-  float largest = -kInfinity;
-#pragma unroll
-  for (uint32_t i = 0; i < kLaneLogits; ++i) {
-    if (first + 32 * i >= p.vocab) break;
-    if (p.cap > 0) {
-      logits[i] = Capped(logits[i], p.cap);
-      p.logits[size_t{blockIdx.x} * p.stride + first + 32 * i] = logits[i];
-    }
-    largest = fmaxf(largest, logits[i]);
-  }
-  largest = MaxOfLanes<16>(largest);
-  if (Lane() == 0) p.maxima[size_t{blockIdx.x} * blocks + block] = largest;
-}
-
-// Integers in the order of the floats. Both zeros are equal.
-__device__ int32_t OrderOf(float x) {
-  const auto magnitude = static_cast<int32_t>(BitsOf(fabsf(x)));
-  return x < 0 ? -magnitude : magnitude;
-}
-
-// The threshold is the largest value that the maxima of `wanted` blocks reach. So at least as many
-// logits reach it, and only those blocks are read.
-__device__ void FindLargest(const LargestParams& p) {
-  StartNextKernel();
-  const uint32_t row = blockIdx.x, wanted = p.wanted[row], vocab = p.from.vocab;
-  const uint32_t blocks = DivideUp(vocab, kLogitsBlock);
-  const float* const maxima = p.from.maxima + size_t{row} * blocks;
-  uint32_t& count = At<uint32_t>(SharedMemory());
-  int32_t& threshold = At<int32_t>(SharedMemory(), 4);
-  int32_t* const orders = &threshold + 1;
-  WaitForEarlierKernels();
-  if (wanted == 0) return;
-  if (threadIdx.x == 0) {
-    count = 0;
-    threshold = OrderOf(-kInfinity);
-  }
-  for (uint32_t i = threadIdx.x; i < blocks; i += blockDim.x) orders[i] = OrderOf(maxima[i]);
-  __syncthreads();
-  for (uint32_t i = threadIdx.x; i < blocks; i += blockDim.x) {
-    uint32_t reaching = 0;
-#pragma unroll 8
-    for (uint32_t other = 0; other < blocks; ++other)
-      reaching += orders[other] >= orders[i] ? 1 : 0;
-    if (reaching >= wanted) atomicMax(&threshold, orders[i]);
-  }
-  __syncthreads();
-  for (uint32_t block = Warp(); block < blocks; block += kRowWarps) {
-    if (orders[block] < threshold) continue;
-    const uint32_t first = block * kLogitsBlock + Lane();
-    const Vector<float, kLaneLogits> logits = LoadLogits(p.from, first);
-#pragma unroll
-    for (uint32_t i = 0; i < kLaneLogits; ++i) {
-      if (first + 32 * i >= vocab || OrderOf(logits[i]) < threshold) continue;
-      const uint32_t place = atomicAdd(&count, 1);
-      if (place < LargestLogits::kCapacity)
-        p.largest[row].entries[place] = {first + 32 * i, logits[i]};
-    }
-  }
-  __syncthreads();
-  if (threadIdx.x == 0) p.largest[row].count = count;
-  if (count <= LargestLogits::kCapacity) return;
-  for (uint32_t i = threadIdx.x; i < vocab; i += blockDim.x) {
-    p.host_logits[size_t{row} * vocab + i] = p.from.logits[size_t{row} * p.from.stride + i];
-    if (i < blocks) p.host_maxima[size_t{row} * blocks + i] = maxima[i];
-  }
-}
-
 }  // namespace
 
 KVASIR_BEGIN_KERNELS(kRowKernels)
@@ -238,7 +150,7 @@ KVASIR_KERNEL(normalize, NormalizeParams, 32 * NormalizeParams::kMaxWarps, 2, No
 KVASIR_KERNEL(activate, ActivateParams, 32 * kRowWarps, 5, Activate)
 KVASIR_KERNEL(patch_input, PatchParams, 32, 1, PatchInput)
 KVASIR_KERNEL(finish_logits, LogitsParams, 32 * kRowWarps, 4, FinishLogits)
-KVASIR_KERNEL(find_largest, LargestParams, 32 * kRowWarps, 4, FindLargest)
+KVASIR_KERNEL(list_best, ListParams, 32 * kRowWarps, 4, ListBest)
 KVASIR_END_KERNELS
 
 }  // namespace kvasir::gpu

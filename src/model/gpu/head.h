@@ -1,10 +1,11 @@
 // GpuHead: launches the kernels that give the logits, and keeps the host's copy of them.
 //
-// If a sequence reads only its largest logits, the device lists them, and only these are sent.
+// If a sequence allows it, the device sends only its best logits, and keeps the row for FetchLogits.
 #ifndef KVASIR_MODEL_GPU_HEAD_H_
 #define KVASIR_MODEL_GPU_HEAD_H_
 
 #include <cstdint>
+#include <optional>
 #include <span>
 #include <vector>
 
@@ -39,33 +40,29 @@ class GpuHead {
   // As in ModelRunner.
   std::span<const float> logits(uint32_t row) const;
   LogitsRow logits_row(uint32_t row) const;
-  LogitsRow AllLogits(uint32_t row);
+  std::optional<BestLogits> best_logits(uint32_t row) const;
+  void FetchLogits(std::span<const uint32_t> rows);
   std::span<const float> hidden(uint32_t row) const;
 
  private:
-  // The logits of a row that this machine has.
-  struct RowContent {
-    bool is_whole = true;           // All values; otherwise -infinity where none is listed.
-    std::vector<uint32_t> largest;  // The indices of those that are there.
-  };
+  enum class Held : uint8_t { kHidden, kBest, kWhole };  // What this machine has of a row.
 
   void ReceiveRow(uint32_t row);
-  void SetLargest(uint32_t row);
+  gpu::ListedRow& listed(uint32_t row) const;
+  LogitsRow SummaryOf(uint32_t row) const;  // Without values.
 
   const ModelConfig& config_;
   const Weights& weights_;
   GpuStep& step_;
   gpu::Device& device_;
   const gpu::Kernel<gpu::LogitsParams> finish_;
-  const gpu::Kernel<gpu::LargestParams> find_largest_;
-  // How many of the largest logits the device lists for each row; 0: none.
-  const GpuStepInput::Place<uint32_t> wanted_;
+  const gpu::Kernel<gpu::ListParams> list_best_;
+  const GpuStepInput::Place<gpu::LogitsWish> wishes_;
 
   gpu::LogitsParams logits_ = {};
   float* hidden_ = nullptr;  // [logits rows, d_model]
-  gpu::Device::Memory host_logits_, host_maxima_, host_largest_, host_hidden_;
-  std::vector<RowContent> contents_;  // [max_logits_rows]
-  std::vector<bool> is_hidden_;       // [the step's logits rows] It has hidden_only.
+  gpu::Device::Memory host_logits_, host_summaries_, host_listed_, host_hidden_;
+  std::vector<Held> held_;  // [the step's logits rows]
 };
 
 }  // namespace kvasir

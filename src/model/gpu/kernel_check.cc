@@ -1,6 +1,7 @@
 #include "model/gpu/kernel_check.h"
 
 #include <algorithm>
+#include <cmath>
 #include <memory>
 #include <thread>
 #include <vector>
@@ -89,13 +90,22 @@ class Excerpt {
   // state, and first applies the record that Fill has left behind it.
   Status CheckLogits() {
     Run(kFar + 1, 1, FarBlocks(), {kFar, BlockId{0}, {}},
-        [](BatchSequence& sequence) { sequence.largest_only = 1; });
-    const auto [values, maxima, sums] = cpu_->AllLogits(0);
-    const auto best = static_cast<size_t>(std::ranges::max_element(values) - values.begin());
-    const bool has_best = gpu::AreSame(gpu_->logits(0).subspan(best, 1), values.subspan(best, 1));
-    const auto [found_values, found_maxima, found_sums] = gpu_->AllLogits(0);
-    return trial_.Judge(has_best && gpu::AreSame(found_values, values) &&
-                        gpu::AreSame(found_maxima, maxima));
+        [](BatchSequence& sequence) {
+          sequence.best = {kMaxBestLogits, kTemperature};
+          sequence.wants_log_sums = true;
+        });
+    if (gpu_->has_failed()) return OkStatus();  // The caller asks the device.
+    const LogitsRow expected = cpu_->logits_row(0);
+    // The kernel lists nothing if too many logits are nearly equal.
+    const std::optional<BestLogits> best = gpu_->best_logits(0);
+    const float largest = expected.values[ArgMax(expected)];
+    const bool is_list_right = best.has_value() ? AreBestOf(expected, *best, kTemperature)
+        : !std::isfinite(largest) || std::ranges::count_if(expected.values, [&](float x) { return x > largest - 0.01F; }) > kMaxBestLogits;
+    const uint32_t row = 0;
+    gpu_->FetchLogits({&row, 1});
+    const auto [values, maxima, sums] = gpu_->logits_row(0);
+    return trial_.Judge(is_list_right && gpu::AreSame(values, expected.values) &&
+                        gpu::AreSame(maxima, expected.maxima) && gpu::AreSame(sums, expected.sums));
   }
 
   Status CheckRows(uint32_t rows) {
@@ -119,6 +129,7 @@ class Excerpt {
   static constexpr uint32_t kManyRows = 18;  // Enough for the large tiles of any shape.
 
  private:
+  static constexpr float kTemperature = 0.7F;
   static constexpr StateCounts kStates = {.slots = 2, .computing = 1};
   static constexpr uint32_t kFirstRows = 2 * kUnitTokens + 1;
   static constexpr uint32_t kFar = 2 * kChunkTokens + kUnitTokens;
@@ -164,6 +175,22 @@ bool AreAlike(const BoundPart& a, const BoundPart& b) {
 }
 
 }  // namespace
+
+bool AreBestOf(const LogitsRow& row, const BestLogits& best, float temperature) {
+  const auto [least, largest] = std::ranges::minmax(best.values);
+  std::vector<uint32_t> ids;
+  std::vector<float> values;
+  double mass = 0;
+  for (uint32_t id = 0; id < row.values.size(); ++id) {
+    if (temperature > 0) mass += std::exp((double{row.values[id]} - largest) / temperature);
+    if (!(row.values[id] >= least)) continue;
+    ids.push_back(id);
+    values.push_back(row.values[id]);
+  }
+  const bool has_mass = std::isnan(mass) ? std::isnan(best.mass) : std::abs(best.mass - mass) <= BestLogits::kMassError / 4 * mass;
+  return std::ranges::equal(ids, best.ids) && gpu::AreSame(values, best.values) && has_mass &&
+         (best.sums.empty() || (gpu::AreSame(best.maxima, row.maxima) && gpu::AreSame(best.sums, row.sums)));
+}
 
 Status CheckGpuKernels(const GpuModel& model, KvTypes kv_types, uint32_t max_rows, WorkerTeam& team,
                        gpu::KernelTrial& trial) {

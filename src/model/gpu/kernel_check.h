@@ -22,6 +22,9 @@ namespace kvasir {
 Status CheckGpuKernels(const GpuModel& model, KvTypes kv_types, uint32_t max_rows, WorkerTeam& team,
                        gpu::KernelTrial& trial);
 
+// Whether `best` is what its definition says, with a good margin in its mass.
+bool AreBestOf(const LogitsRow& row, const BestLogits& best, float temperature);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_MODEL_GPU_KERNEL_CHECK_H_
