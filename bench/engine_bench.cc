@@ -23,7 +23,8 @@
 namespace kvasir {
 namespace {
 
-constexpr uint32_t kVocab = 128'256, kPromptTokens = 128, kAnswerTokens = 128, kRequestsPerClient = 4;
+constexpr uint32_t kVocab = 128'256, kPromptTokens = 128, kAnswerTokens = 128,
+                   kRequestsPerClient = 4;
 constexpr DeviceProfile kH200 = {4.8e6, 9.9e8, 1'000, 8e9};
 
 // Every row has the same logits, which fall with a power of the rank.
@@ -56,19 +57,22 @@ class WaitingRunner : public ModelRunner {
   void Run(const Batch& batch) override {
     listed_counts_.clear();
     for (const BatchSequence& sequence : batch.sequences) {
-      listed_counts_.insert(listed_counts_.end(), sequence.tokens.size() - sequence.logits_begin, sequence.best.count);
+      listed_counts_.insert(listed_counts_.end(), sequence.tokens.size() - sequence.logits_begin,
+                            sequence.best.count);
     }
     Wait(2'000 + 20 * TimeUs{batch.row_count()});
   }
   void CopyKv(std::span<const KvCopy> /*copies*/) override {}
   void ReadKv(uint32_t /*group*/, BlockId /*block*/, std::span<std::byte> /*to*/) override {}
-  void WriteKv(uint32_t /*group*/, BlockId /*block*/, std::span<const std::byte> /*from*/) override {}
+  void WriteKv(uint32_t /*group*/, BlockId /*block*/,
+               std::span<const std::byte> /*from*/) override {}
   std::span<const float> hidden(uint32_t /*row*/) const override { return {}; }
   std::span<const float> logits(uint32_t /*row*/) const override { return row_; }
   std::optional<BestLogits> best_logits(uint32_t row) const override {
     const uint32_t count = listed_counts_[row];
     if (count == 0) return std::nullopt;
-    return BestLogits{std::span(ids_).first(count), std::span(values_).first(count), static_cast<float>(mass_)};
+    return BestLogits{std::span(ids_).first(count), std::span(values_).first(count),
+                      static_cast<float>(mass_)};
   }
   void FetchLogits(std::span<const uint32_t> rows) override {
     for (const uint32_t row : rows) listed_counts_[row] = 0;
@@ -98,7 +102,8 @@ std::unique_ptr<Tokenizer> NumberTokenizer() {
   TokenizerFields fields;
   fields.model = "gpt2";
   fields.pre = "gpt-2";
-  for (uint32_t id = 0; id < kVocab; ++id) fields.tokens.emplace_back(numbers[id] = std::to_string(id));
+  for (uint32_t id = 0; id < kVocab; ++id)
+    fields.tokens.emplace_back(numbers[id] = std::to_string(id));
   fields.kinds.assign(kVocab, TokenKind::kNormal);
   return Tokenizer::Create(fields).value();
 }
@@ -109,7 +114,8 @@ void RunClients(Engine& engine, uint32_t count, float temperature) {
   const auto ask = [&]() -> std::shared_ptr<TokenStream> {
     if (left == 0) return nullptr;
     GenerateRequest request;
-    for (uint32_t i = 0; i < kPromptTokens; ++i) request.prompt.tokens.push_back(TokenId{static_cast<int32_t>(rng.Below(kVocab))});
+    for (uint32_t i = 0; i < kPromptTokens; ++i)
+      request.prompt.tokens.push_back(TokenId{static_cast<int32_t>(rng.Below(kVocab))});
     request.options.max_new_tokens = kAnswerTokens;
     request.options.sampling.temperature = temperature;
     request.options.sampling.top_p = 0.95F;
@@ -140,7 +146,10 @@ int Measure(uint32_t streams, float temperature, int threads) {
   Engine::Options options;
   options.scheduler = SchedulerFor(runner);
   options.scheduler.speculate = Speculation::kAuto;
-  options.cost = {.linear_macs = 7e9, .attention_macs = 1e6, .initial_macs_per_us = kH200.macs_per_us, .device = kH200};
+  options.cost = {.linear_macs = 7e9,
+                  .attention_macs = 1e6,
+                  .initial_macs_per_us = kH200.macs_per_us,
+                  .device = kH200};
   options.team = &team;
   const SteadyClock clock;
   Engine engine(options, runner, *cache, *tokenizer, clock);
@@ -154,9 +163,12 @@ int Measure(uint32_t streams, float temperature, int threads) {
   const StepTimes times = engine.snapshot().times;
   const auto percent = [&](TimeUs us) { return 100 * static_cast<double>(us) / all_us; };
   const double tokens = 1.0 * streams * kRequestsPerClient * kAnswerTokens;
-  fmt::print("{:.0f} tokens/s; idle {:.1f} %: sampling {:.1f}, planning and delivering {:.1f}; {:.1f} % of the rows were fetched\n",
-             tokens / all_us * 1e6, 100 - percent(times.model_us), percent(times.grammar_us + times.sampling_us),
-             percent(times.serial_us), 100 * static_cast<double>(runner.fetched_count) / tokens);
+  fmt::print(
+      "{:.0f} tokens/s; idle {:.1f} %: sampling {:.1f}, planning and delivering {:.1f}; {:.1f} % "
+      "of the rows were fetched\n",
+      tokens / all_us * 1e6, 100 - percent(times.model_us),
+      percent(times.grammar_us + times.sampling_us), percent(times.serial_us),
+      100 * static_cast<double>(runner.fetched_count) / tokens);
   return 0;
 }
 
@@ -164,6 +176,6 @@ int Measure(uint32_t streams, float temperature, int threads) {
 }  // namespace kvasir
 
 int main(int argc, char** argv) {
-  return kvasir::Measure(argc > 1 ? static_cast<uint32_t>(std::stoul(argv[1])) : 256, argc > 2 ? std::stof(argv[2]) : 0.7F,
-                         argc > 3 ? std::stoi(argv[3]) : 2);
+  return kvasir::Measure(argc > 1 ? static_cast<uint32_t>(std::stoul(argv[1])) : 256,
+                         argc > 2 ? std::stof(argv[2]) : 0.7F, argc > 3 ? std::stoi(argv[3]) : 2);
 }

@@ -27,7 +27,7 @@ def write(archive: pathlib.Path, root: pathlib.Path, programs: Sequence[pathlib.
     files = {path.relative_to(root).as_posix(): path for path in [*programs, *sources]}
     files |= {f"lib/{path.name}": path for path in libraries(programs)}
     if llama is not None:
-        peers = [llama / "llama-bench", llama / "llama-batched-bench"]
+        peers = [llama / "llama-bench", llama / "llama-batched-bench", *llama.glob("llama-server")]
         files |= {f"llama/{path.name}": path for path in [*peers, *libraries(peers)]}
     with tarfile.open(archive, "w:xz", dereference=True, preset=2) as tar:
         for name, path in files.items():

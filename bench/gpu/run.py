@@ -5,8 +5,13 @@
   sanitizer  some of them under compute-sanitizer, if it is installed
   8B, 1B     prefill and decode with random weights in the shapes of Llama 3.1 8B and Llama 3.2 1B, beside llama.cpp
 
-8B needs 80 GB of GPU memory, and 18 GB in the folder for temporary files. The exit code is 1 if anything failed, or was
-stopped by the time limit.
+These parts run only if they are named, and each may take ten minutes more:
+
+  A3B, oss, 4B  the same for Qwen3 30B A3B, gpt-oss-20b and Qwen3.5 4B
+  serve         a server of the 8B shape through HTTP, beside llama-server
+
+They need 80 GB of GPU memory, and in the folder for temporary files 18 GB, or 64 GB for A3B.
+The exit code is 1 if anything failed, or was stopped by the time limit.
 """
 import argparse
 import concurrent.futures
@@ -22,11 +27,15 @@ from collections.abc import Callable, Sequence
 
 import pack
 import random_model
+import serving
+import shapes
 import speed
+import streams
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 KVASIR, GPU_TEST, GATE_TEST = (ROOT / "build/release" / name for name in ("kvasir", "src/gpu/gpu_test", "tests/gate_test"))
-PARTS = ("gates", "sanitizer", "8B", "1B")
+USUAL_PARTS = ("gates", "sanitizer", "8B", "1B")
+PARTS = ("gates", "sanitizer", *shapes.SHAPES, "serve")
 LIMIT_S = 590
 SHARDS = 4
 SANITIZED = ((GPU_TEST, "*EveryTiling/R8:*EveryTiling/Q4_K:*EveryTiling/F16"),
@@ -38,17 +47,19 @@ class Failure(Exception):
 
 
 class Bench:
-    def __init__(self, llama: pathlib.Path | None) -> None:
+    def __init__(self, llama: pathlib.Path | None, limit_s: float) -> None:
         self.llama = llama
-        self.deadline = time.monotonic() + LIMIT_S
+        self.deadline = time.monotonic() + limit_s
         self.failed = False
+
+    def environment(self, program: object) -> dict[str, str]:
+        is_peer = self.llama is not None and str(program).startswith(str(self.llama))
+        folders = [self.llama if is_peer else ROOT / "lib", os.environ.get("LD_LIBRARY_PATH")]
+        return {**os.environ, "LD_LIBRARY_PATH": ":".join(str(each) for each in folders if each)}
 
     def run(self, command: Sequence[object], **variables: str) -> str:
         words = [str(word) for word in command]
-        folders = [ROOT / "lib", os.environ.get("LD_LIBRARY_PATH")]
-        if self.llama is not None and words[0].startswith(str(self.llama)):
-            folders[0] = self.llama
-        environment = {**os.environ, **variables, "LD_LIBRARY_PATH": ":".join(str(each) for each in folders if each)}
+        environment = self.environment(words[0]) | variables
         try:
             done = subprocess.run(words, cwd=ROOT, env=environment, capture_output=True, text=True, errors="replace",
                                   timeout=max(self.deadline - time.monotonic(), 0), check=False)
@@ -65,7 +76,7 @@ class Bench:
         try:
             work()
             print(f"{name}: done in {time.monotonic() - began:.0f} s", flush=True)
-        except Failure as failure:
+        except (Failure, streams.Failure) as failure:
             self.failed = True
             print(f"{name}: FAILED: {failure}", flush=True)
 
@@ -88,10 +99,10 @@ class Bench:
         with concurrent.futures.ThreadPoolExecutor(len(commands)) as pool:
             list(pool.map(lambda command: self.run(command, KVASIR_GPU="1"), commands))
 
-    def measure(self, name: str, mix: str) -> None:
+    def measure(self, name: str, shape: shapes.Llama, mix: str) -> None:
         with tempfile.TemporaryDirectory() as folder:
             model, rotated = pathlib.Path(folder, f"{mix}.gguf"), pathlib.Path(folder, "R8.gguf")
-            random_model.write(random_model.SHAPES[name], mix, model)
+            random_model.write(shape, mix, model)
             theirs: speed.Figures = {}
             if (llama := self.llama) is not None:
                 self.attempt("llama.cpp", lambda: theirs.update(speed.of_llama(self.run, llama, model)))
@@ -101,12 +112,24 @@ class Bench:
                 ours = speed.of_kvasir(self.run, KVASIR, rotated, ["--fast"])
                 print(speed.table(f"{name}, R8 with r8 beside Q8_0", ours, theirs), flush=True)
 
+    def serve(self) -> None:
+        with tempfile.TemporaryDirectory() as folder:
+            model, rotated = pathlib.Path(folder, "Q8_0.gguf"), pathlib.Path(folder, "R8.gguf")
+            random_model.write(shapes.SHAPES["8B"][1], "Q8_0", model)
+            self.run([KVASIR, "quantize", model, rotated, "R8", "--allow-requantize"])
+            environment = self.environment(KVASIR) | {"XDG_CACHE_HOME": folder}
+            ours = serving.of_kvasir([KVASIR, "serve", rotated, "--fast", "--device", "gpu"], environment)
+            theirs = {}
+            if self.llama is not None and (peer := self.llama / "llama-server").exists():
+                theirs = serving.of_llama([peer, "-m", model], self.environment(peer))
+            print(serving.table(ours, theirs), flush=True)
+
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="./dev bench gpu", description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("parts", nargs="*", metavar="PART", help="only these of " + ", ".join(PARTS))
     parser.add_argument("--llama", type=pathlib.Path, metavar="FOLDER",
-                        help="where llama-bench and llama-batched-bench are (default: in PATH)")
+                        help="where llama-bench, llama-batched-bench and llama-server are (default: in PATH)")
     parser.add_argument("--pack", type=pathlib.Path, metavar="FILE",
                         help="only write a .tar.xz for another machine, which needs the driver, Python 3.10\n"
                              f"and a glibc as new as this one's; there, start {pack.FOLDER}/run")
@@ -127,7 +150,8 @@ def main() -> int:
         print(f"wrote {options.pack}; unpack it with `tar xf`, and start {pack.FOLDER}/run")
         return 0
 
-    bench, parts = Bench(llama), options.parts or PARTS
+    parts = options.parts or USUAL_PARTS
+    bench = Bench(llama, LIMIT_S * (1 + len(set(parts) - set(USUAL_PARTS))))
     try:
         print(bench.run(["nvidia-smi", "--query-gpu=name,driver_version,memory.total", "--format=csv,noheader"]), end="")
     except Failure as failure:
@@ -135,9 +159,11 @@ def main() -> int:
     for part, work in (("gates", bench.gates), ("sanitizer", bench.sanitize)):
         if part in parts:
             bench.attempt(part, work)
-    for name in (name for name in random_model.SHAPES if name.split()[-1] in parts):
-        for mix in random_model.MIXES:
-            bench.attempt(f"{name}, {mix}", functools.partial(bench.measure, name, mix))
+    for name, shape, mixes in (entry for part, entry in shapes.SHAPES.items() if part in parts):
+        for mix in mixes:
+            bench.attempt(f"{name}, {mix}", functools.partial(bench.measure, name, shape, mix))
+    if "serve" in parts:
+        bench.attempt("serve", bench.serve)
     return int(bench.failed)
 
 
