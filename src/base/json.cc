@@ -52,6 +52,15 @@ std::string DumpJson(const Json& json, int indent) {
   return json.dump(indent, ' ', /*ensure_ascii=*/false, Json::error_handler_t::replace);
 }
 
+std::string JsonString(std::string_view text) {
+  const auto is_plain = [](char c) { return c >= ' ' && c <= '~' && c != '"' && c != '\\'; };
+  if (!std::ranges::all_of(text, is_plain)) return DumpJson(Json(text));
+  std::string json;
+  json.reserve(text.size() + 2);
+  json.append(1, '"').append(text).push_back('"');
+  return json;
+}
+
 std::string DumpSortedJson(const SortedJson& json) {
   return json.dump(-1, ' ', /*ensure_ascii=*/false, Json::error_handler_t::replace);
 }

@@ -33,6 +33,8 @@ std::string TextMember(const AnyJson& object, const char* name) {
 
 // Prints one line, or several if `indent` is given. Bytes that are not UTF-8 become U+FFFD.
 std::string DumpJson(const Json& json, int indent = -1);
+// As DumpJson of a string. Most texts need no escapes, and then it is many times as fast.
+std::string JsonString(std::string_view text);
 std::string DumpSortedJson(const SortedJson& json);
 
 }  // namespace kvasir

@@ -7,6 +7,7 @@
 
 #include <algorithm>
 #include <cstdint>
+#include <cstring>
 
 namespace kvasir {
 namespace {
@@ -29,6 +30,17 @@ std::optional<uint8_t> PercentCodeAt(std::string_view text, size_t at) {
 }
 
 }  // namespace
+
+bool IsAscii(std::string_view text) {
+  uint64_t bits = 0;
+  for (; text.size() >= sizeof(bits); text.remove_prefix(sizeof(bits))) {
+    uint64_t word = 0;
+    std::memcpy(&word, text.data(), sizeof(word));
+    bits |= word;
+  }
+  for (const char c : text) bits |= static_cast<uint8_t>(c);
+  return (bits & 0x8080808080808080) == 0;
+}
 
 std::string LowerCase(std::string_view text) { return absl::AsciiStrToLower(AbslView(text)); }
 std::string UpperCase(std::string_view text) { return absl::AsciiStrToUpper(AbslView(text)); }

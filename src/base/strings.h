@@ -23,6 +23,7 @@ std::optional<Number> ParseNumber(std::string_view text, auto... format) {
   return number;
 }
 
+bool IsAscii(std::string_view text);
 std::string LowerCase(std::string_view text);
 std::string UpperCase(std::string_view text);
 bool EqualsIgnoreCase(std::string_view a, std::string_view b);

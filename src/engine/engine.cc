@@ -448,13 +448,21 @@ void Engine::Deliver() {
     const std::shared_ptr<TokenStream>& stream = streams_.at(each.request);
     if (stream->PushProgress(each.progress)) unwoken_.push_back(stream);
   }
+  // No first token and no end waits for the waker's pause.
+  const bool may_pause = streams_.size() > StreamWaker::kMostUnpaused;
+  const auto wake = [&](const std::shared_ptr<TokenStream>& stream, bool was_empty,
+                        bool is_urgent) {
+    if (is_urgent && may_pause) return stream->Wake();
+    if (was_empty) unwoken_.push_back(stream);
+  };
   for (RequestEvent& event : outcome_.events) {
     const std::shared_ptr<TokenStream>& stream = streams_.at(event.request);
-    if (stream->PushEvent(std::move(event.event))) unwoken_.push_back(stream);
+    const bool is_first = event.event.start.has_value();
+    wake(stream, stream->PushEvent(std::move(event.event)), is_first);
   }
   for (const RequestEnded& ended : outcome_.ended) {
     const auto stream = streams_.find(ended.request);
-    if (stream->second->PushEnd(ended.summary)) unwoken_.push_back(stream->second);
+    wake(stream->second, stream->second->PushEnd(ended.summary), /*is_urgent=*/true);
     streams_.erase(stream);
   }
   // Another thread would only delay a single reader.

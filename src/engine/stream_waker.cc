@@ -30,8 +30,11 @@ void StreamWaker::Run() {
       if (due_.empty()) return;
       taken.swap(due_);
     }
+    const auto next =
+        std::chrono::steady_clock::now() + std::chrono::microseconds(PauseUs(taken.size()));
     for (const std::shared_ptr<TokenStream>& stream : taken) stream->Wake();
     taken.clear();
+    std::this_thread::sleep_until(next);
   }
 }
 

@@ -10,6 +10,7 @@
 #include "base/byte_size.h"
 #include "base/check.h"
 #include "base/rng.h"
+#include "base/strings.h"
 #include "http/content_coding.h"
 #include "io/address_limits.h"
 
@@ -71,10 +72,6 @@ std::optional<HttpError> CheckDataLimit(size_t body_bytes, size_t copy_count) {
 
 // Empties `text` and frees its memory, which clear() and assigning an empty string do not.
 void Release(std::string* text) { std::string().swap(*text); }
-
-bool IsAscii(std::string_view text) {
-  return std::ranges::all_of(text, [](unsigned char byte) { return byte < 0x80; });
-}
 
 // JSON is always UTF-8, but some clients assume Latin-1 unless the header says otherwise.
 std::string_view WithCharset(std::string_view content_type) {

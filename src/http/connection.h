@@ -104,6 +104,8 @@ class HttpConnection : public std::enable_shared_from_this<HttpConnection> {
   // --- what the deriving class has to do; may change with each event and before each Pump ---
 
   bool wants_read() const;
+  // A handler has the request. OnWritten then calls nothing back.
+  bool is_handling() const { return phase_ == Phase::kHandling; }
   bool wants_shutdown() const { return phase_ == Phase::kLingering; }  // Stop sending.
   bool closed() const { return phase_ == Phase::kClosed; }
   bool has_output() const { return corks_ == 0 && (!output_.empty() || !large_body_.empty()); }

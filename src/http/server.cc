@@ -175,6 +175,7 @@ class HttpServer::Core::TcpConnection final : public HttpConnection {
     if (!writing_ && (tls_ != nullptr || has_output())) {
       buffer_ = tls_ == nullptr ? TakeOutput() : NextCipherText();
       written_ = 0;
+      if (tls_ == nullptr && is_handling()) WriteAtOnce();
       if (!buffer_.empty()) WriteSome();
     }
     if (!writing_ && wants_shutdown() && !shut_) {
@@ -233,6 +234,17 @@ class HttpServer::Core::TcpConnection final : public HttpConnection {
       }
       self->Pump();
     });
+  }
+
+  // The socket nearly always has room for a stream's next token, which then needs no completion handler.
+  // Errors are left to WriteSome.
+  void WriteAtOnce() {
+    const ssize_t count = ::send(socket_.native_handle(), buffer_.data(), buffer_.size(),
+                                 MSG_DONTWAIT | MSG_NOSIGNAL);
+    if (count <= 0) return;
+    written_ = static_cast<size_t>(count);
+    if (written_ == buffer_.size()) std::string().swap(buffer_);
+    OnWritten(written_);
   }
 
   void WriteSome() {

@@ -37,12 +37,13 @@ class EventStream {
 
   // `json` has no line break. Framings without names of events ignore `name`.
   void Send(std::string_view name, std::string_view json) {
-    bytes_ += framing_.frame(name, json);
+    SendUncounted(name, json);
     ++sent_;
   }
   // For an event that earlier releases lack. Bookmarks have counts, which must agree between releases.
   void SendUncounted(std::string_view name, std::string_view json) {
-    bytes_ += framing_.frame(name, json);
+    std::string event = framing_.frame(name, json);
+    bytes_ = bytes_.empty() ? std::move(event) : std::move(bytes_) + event;
   }
   uint64_t sent() const { return sent_; }
   std::string Take() { return std::exchange(bytes_, {}); }

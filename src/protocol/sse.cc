@@ -2,6 +2,7 @@
 
 #include <fmt/core.h>
 
+#include "base/strings.h"
 #include "text/utf8.h"
 
 namespace kvasir {
@@ -9,6 +10,10 @@ namespace {
 
 // JSON has characters beyond ASCII only in strings, where their escapes mean the same.
 void AppendAsciiJson(std::string_view json, std::string* out) {
+  if (IsAscii(json)) {
+    out->append(json);
+    return;
+  }
   for (size_t at = 0; at < json.size();) {
     if (static_cast<unsigned char>(json[at]) < 0x80) {
       *out += json[at++];
@@ -37,10 +42,12 @@ std::string SseEvent(std::string_view json) {
 }
 
 std::string SseEvent(std::string_view event, std::string_view json) {
-  std::string named = "event: ";
-  named.append(event);
-  named.append("\n");
-  return named + SseEvent(json);
+  std::string named;
+  named.reserve(event.size() + json.size() + 16);
+  named.append("event: ").append(event).append("\ndata: ");
+  AppendAsciiJson(json, &named);
+  named.append("\n\n");
+  return named;
 }
 
 std::string JsonLine(std::string_view /*event*/, std::string_view json) {

@@ -137,17 +137,14 @@ void MessagesReply::OnBegin(const Block& block) {
 }
 
 void MessagesReply::OnText(const Block& block, std::string_view text) {
-  Json delta;
-  if (block.kind == Kind::kText) {
-    delta = {{"type", "text_delta"}, {"text", text}};
-  } else if (block.kind == Kind::kReasoning) {
-    delta = {{"type", "thinking_delta"}, {"thinking", text}};
-  } else {
-    delta = {{"type", "input_json_delta"}, {"partial_json", text}};
-  }
-  stream().Send("content_block_delta", DumpJson({{"type", "content_block_delta"},
-                                                 {"index", blocks().size() - 1},
-                                                 {"delta", delta}}));
+  const char* const kind = block.kind == Kind::kText ? R"("text_delta","text")"
+                           : block.kind == Kind::kReasoning
+                               ? R"("thinking_delta","thinking")"
+                               : R"("input_json_delta","partial_json")";
+  stream().Send(
+      "content_block_delta",
+      fmt::format(R"({{"type":"content_block_delta","index":{},"delta":{{"type":{}:{}}}}})",
+                  blocks().size() - 1, kind, JsonString(text)));
 }
 
 void MessagesReply::OnEnd(const Block& block) {

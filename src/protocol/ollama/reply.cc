@@ -19,18 +19,21 @@ namespace {
 struct OllamaPiece {
   std::string text = {};
   std::string thoughts = {};
-  Json calls = Json::array();
+  Json calls = {};
 };
 
-Json OllamaLine(OllamaForm form, const std::string& model, const std::string& created,
-                const OllamaPiece& piece) {
-  Json line = {{"model", model}, {"created_at", created}};
-  if (form == OllamaForm::kChat) line["message"]["role"] = "assistant";
-  Json& message = form == OllamaForm::kChat ? line["message"] : line;
-  message[form == OllamaForm::kChat ? "content" : "response"] = piece.text;
-  if (!piece.thoughts.empty()) message["thinking"] = piece.thoughts;
-  if (!piece.calls.empty()) message["tool_calls"] = piece.calls;
-  line["done"] = false;
+// `end` has the members of the last line, from "done" on.
+std::string OllamaLine(OllamaForm form, const std::string& model, const std::string& created,
+                       const OllamaPiece& piece, const Json& end = {}) {
+  const bool is_chat = form == OllamaForm::kChat;
+  std::string line =
+      fmt::format(R"({{"model":{},"created_at":"{}",{}:{})", JsonString(model), created,
+                  is_chat ? R"("message":{"role":"assistant","content")" : R"("response")",
+                  JsonString(piece.text));
+  if (!piece.thoughts.empty()) line += R"(,"thinking":)" + JsonString(piece.thoughts);
+  if (!piece.calls.empty()) line += R"(,"tool_calls":)" + DumpJson(piece.calls);
+  line += is_chat ? "}," : ",";
+  line += end.is_null() ? R"("done":false})" : DumpJson(end).substr(1);
   return line;
 }
 
@@ -71,12 +74,12 @@ class OllamaWriter : public BlockReply {
   }
 
   void ShowProgress(size_t /*prompt*/, const PromptProgress& progress) override {
-    std::string line = DumpJson(Line({}));
+    std::string line = Line({});
     stream().Send({}, line.insert(line.size() - 1, ProgressMember(progress)));
   }
 
   // Clients read every line as JSON, so the stream has no other sign of life.
-  void KeepAlive() override { stream().Send({}, DumpJson(Line({}))); }
+  void KeepAlive() override { stream().Send({}, Line({})); }
 
   size_t bytes() const override {
     constexpr size_t kContextTokenBytes = 24;  // As a value of JSON, and as its text.
@@ -85,11 +88,12 @@ class OllamaWriter : public BlockReply {
   }
 
  private:
-  Json Line(const OllamaPiece& piece) const { return OllamaLine(form_, model_, created_, piece); }
+  std::string Line(const OllamaPiece& piece, const Json& end = {}) const {
+    return OllamaLine(form_, model_, created_, piece, end);
+  }
 
   // With the log-probabilities that no line has shown yet.
-  std::string WithLogProbs(const Json& line) const {
-    std::string text = DumpJson(line);
+  std::string WithLogProbs(std::string text) const {
     if (!logprobs_.empty()) text.insert(text.size() - 1, R"(,"logprobs":[)" + logprobs_ + "]");
     return text;
   }
@@ -115,7 +119,7 @@ class OllamaWriter : public BlockReply {
 
   std::string LastLine(const OllamaPiece& piece) const {
     const UsageCounts& usage = end().usage;
-    Json line = Line(piece);
+    Json line;
     line["done"] = true;
     line["done_reason"] = is_cut_ ? "length" : "stop";
     for (const TokenId token : context_) line["context"].push_back(Index(token));
@@ -125,7 +129,7 @@ class OllamaWriter : public BlockReply {
     line["prompt_eval_duration"] = OllamaDuration(usage.prefill_us);
     line["eval_count"] = usage.completion_tokens;
     line["eval_duration"] = OllamaDuration(usage.decode_us);
-    return WithLogProbs(line);
+    return WithLogProbs(Line(piece, line));
   }
 
   std::string Whole() const override {
@@ -222,10 +226,8 @@ std::unique_ptr<ReplyWriter> MakeOllamaWriter(const Generation& generation, Olla
 
 std::string FormatOllamaDone(OllamaForm form, const std::string& model, int64_t created,
                              const char* reason) {
-  Json line = OllamaLine(form, model, FormatUtcTime(created), {});
-  line["done"] = true;
-  line["done_reason"] = reason;
-  return DumpJson(line);
+  return OllamaLine(form, model, FormatUtcTime(created), {},
+                    {{"done", true}, {"done_reason", reason}});
 }
 
 std::unique_ptr<ReplyWriter> MakeOllamaVectorWriter(const std::string& model, bool is_single,

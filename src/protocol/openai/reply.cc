@@ -65,13 +65,6 @@ void AppendArray(std::span<const ScoredToken> all, const Item& item, std::string
   *out += ']';
 }
 
-// The text of an object without its closing brace, so that members can follow.
-std::string OpenObject(const Json& object) {
-  std::string text = DumpJson(object);
-  text.pop_back();
-  return text;
-}
-
 // REQUIRES: all tokens have their reports, as generated ones do.
 void AppendChatLogProbs(const ReplyStyle& style, const ChoicePiece& piece, std::string* out) {
   const auto with_top = [&](const ScoredToken& scored) {
@@ -121,12 +114,11 @@ void AppendCompletionLogProbs(const ReplyStyle& style, const ChoicePiece& piece,
 
 // The beginning of a reply or chunk, up to its first choice.
 std::string Head(const ReplyStyle& style, const char* chat_object) {
-  return OpenObject({{"id", style.id},
-                     {"object", style.chat ? chat_object : "text_completion"},
-                     {"created", style.created},
-                     {"model", style.model},
-                     {"system_fingerprint", style.fingerprint}}) +
-         (style.flex ? R"(,"service_tier":"flex")" : "") + R"(,"choices":[)";
+  return fmt::format(
+      R"({{"id":{},"object":"{}","created":{},"model":{},"system_fingerprint":{}{},"choices":[)",
+      JsonString(style.id), style.chat ? chat_object : "text_completion", style.created,
+      JsonString(style.model), JsonString(style.fingerprint),
+      style.flex ? R"(,"service_tier":"flex")" : "");
 }
 
 Json UsageJson(const ReplyStyle& style, const UsageCounts& usage) {
@@ -145,7 +137,8 @@ void EndChoices(const ReplyStyle& style, const UsageCounts* usage, std::string* 
   *out += ']';
   if (usage == nullptr) usage = style.usage_so_far;
   if (usage == nullptr && !style.usage_in_stream) return;
-  *out += R"(,"usage":)" + DumpJson(usage == nullptr ? Json() : UsageJson(style, *usage));
+  *out +=
+      usage == nullptr ? R"(,"usage":null)" : R"(,"usage":)" + DumpJson(UsageJson(style, *usage));
 }
 
 // Appends the member `name`, unless there are no ids.
@@ -181,10 +174,11 @@ void AppendPrompt(const ReplyStyle& style, const ChoicePiece& piece, std::string
   AppendArray(piece.prompt_logprobs, scores, out);
 }
 
-Json FinishJson(const ChoicePiece& piece) {
-  if (piece.finish == FinishReason::kNone) return nullptr;
-  if (piece.finish == FinishReason::kStop && piece.calls_tools) return "tool_calls";
-  return std::string(NameOf(piece.finish));
+std::string FinishJson(const ChoicePiece& piece) {
+  if (piece.finish == FinishReason::kNone) return "null";
+  return JsonString(piece.finish == FinishReason::kStop && piece.calls_tools
+                        ? "tool_calls"
+                        : NameOf(piece.finish));
 }
 
 Json ToolCallsJson(const ChoicePiece& piece, bool with_index) {
@@ -219,25 +213,29 @@ Json MessageJson(const ChoicePiece& piece) {
   return message;
 }
 
-Json DeltaJson(const ChoicePiece& piece) {
-  Json delta = Json::object();
-  if (!piece.text.empty()) delta["content"] = piece.text;
-  if (!piece.reasoning.empty()) delta["reasoning_content"] = piece.reasoning;
-  if (!piece.calls.empty()) delta["tool_calls"] = ToolCallsJson(piece, /*with_index=*/true);
-  return delta;
+// Every token has a chunk, so its text is written without a tree of values.
+void AppendDelta(const ChoicePiece& piece, std::string* out) {
+  const size_t start = out->append(R"(,"delta":{)").size();
+  const auto add = [&](std::string_view name, const std::string& json) {
+    out->append(out->size() > start ? ",\"" : "\"").append(name).append("\":").append(json);
+  };
+  if (!piece.text.empty()) add("content", JsonString(piece.text));
+  if (!piece.reasoning.empty()) add("reasoning_content", JsonString(piece.reasoning));
+  if (!piece.calls.empty()) add("tool_calls", DumpJson(ToolCallsJson(piece, /*with_index=*/true)));
+  *out += '}';
 }
 
 // A choice of a whole reply, or of a chunk.
 void AppendChoice(const ReplyStyle& style, const ChoicePiece& piece, bool whole, std::string* out) {
-  Json choice = {{"index", piece.index}};
+  out->append(R"({"index":)").append(fmt::format_int(piece.index).c_str());
   if (!style.chat) {
-    choice["text"] = piece.text;
+    out->append(R"(,"text":)").append(JsonString(piece.text));
   } else if (whole) {
-    choice["message"] = MessageJson(piece);
+    out->append(R"(,"message":)").append(DumpJson(MessageJson(piece)));
   } else {
-    choice["delta"] = DeltaJson(piece);
+    AppendDelta(piece, out);
   }
-  *out += OpenObject(choice) + R"(,"logprobs":)";
+  *out += R"(,"logprobs":)";
   if (!style.logprobs || (!whole && piece.tokens.empty())) {
     *out += "null";
   } else if (style.chat) {
@@ -245,7 +243,7 @@ void AppendChoice(const ReplyStyle& style, const ChoicePiece& piece, bool whole,
   } else {
     AppendCompletionLogProbs(style, piece, out);
   }
-  *out += R"(,"finish_reason":)" + DumpJson(FinishJson(piece));
+  out->append(R"(,"finish_reason":)").append(FinishJson(piece));
   AppendIds("token_ids", piece.token_ids, out);
   if (!style.chat) AppendPrompt(style, piece, out);
   *out += '}';
@@ -323,7 +321,11 @@ bool RemoveFirstRole(std::string* chunk) {
 }
 
 std::string FormatChunk(const ReplyStyle& style, const ChoicePiece& piece) {
-  std::string text = Head(style, kChatChunk);
+  constexpr size_t kUsualRestBytes = 128;
+  if (style.chunk_head.empty()) style.chunk_head = Head(style, kChatChunk);
+  std::string text;
+  text.reserve(style.chunk_head.size() + kUsualRestBytes);
+  text += style.chunk_head;
   AppendChoice(style, piece, /*whole=*/false, &text);
   EndChoices(style, nullptr, &text);
   return Closed(std::move(text));

@@ -34,6 +34,8 @@ struct ReplyStyle {
   bool tokens_as_ids = false;  // "token_id:42" in place of the text.
   bool usage_in_stream = false;
   const UsageCounts* usage_so_far = nullptr;  // Not null: every event of a stream shows it.
+  mutable std::string chunk_head =
+      {};  // FormatChunk keeps it, so the fields above must not change then.
 };
 
 // A token whose log-probability is reported; the first of a prompt has none.

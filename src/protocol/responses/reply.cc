@@ -234,14 +234,14 @@ void ResponsesReply::SendCustomInput(const Block& block, bool ended) {
 void ResponsesReply::OnText(const Block& block, std::string_view text) {
   if (IsCustomCall(block)) return SendCustomInput(block, /*ended=*/false);
   const size_t index = blocks().size() - 1;
-  Json json = {{"item_id", ItemId(index)}, {"output_index", index}};
-  if (block.kind != Kind::kCall) json["content_index"] = 0;
-  json["delta"] = text;
-  if (block.kind == Kind::kText) json["logprobs"] = Json::array();
+  const std::string json =
+      fmt::format(R"({{"item_id":{},"output_index":{}{},"delta":{}{}}})", JsonString(ItemId(index)),
+                  index, block.kind != Kind::kCall ? R"(,"content_index":0)" : "", JsonString(text),
+                  block.kind == Kind::kText ? R"(,"logprobs":[])" : "");
   SendNumbered(block.kind == Kind::kText        ? "response.output_text.delta"
                : block.kind == Kind::kReasoning ? "response.reasoning_text.delta"
                                                 : "response.function_call_arguments.delta",
-               DumpJson(json));
+               json);
 }
 
 void ResponsesReply::OnEnd(const Block& block) {
