@@ -7,7 +7,7 @@
 // Synchronize waits until all of it is done. A Graph is a recorded part of that queue: launching it costs
 // the driver far less than launching its kernels one by one. After an error of the driver,
 // such as a lost device, no result can be trusted. So by default it ends the process.
-// Thread: one at a time, any; has_failed and failure: any.
+// Thread: one at a time, any; has_failed, failure and AllocateOnHost: any.
 #ifndef KVASIR_GPU_DEVICE_H_
 #define KVASIR_GPU_DEVICE_H_
 
@@ -180,7 +180,7 @@ class Device {
   std::map<std::string, KernelCode, std::less<>> kernels_;
   uint64_t launch_count_ = 0;
   uint64_t wait_count_ = 0;
-  uint64_t allocation_count_ = 0;
+  std::atomic<uint64_t> allocation_count_ = 0;
   uint64_t graph_launch_count_ = 0;
   std::optional<std::vector<const KernelCode*>> recorded_;  // While a graph is recorded.
   std::set<std::string>* listed_ = nullptr;

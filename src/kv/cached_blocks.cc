@@ -49,7 +49,9 @@ void CachedBlocks::RemoveReference(uint32_t group, BlockId id) {
 
 void CachedBlocks::MarkEvictable(NodeId node, uint32_t group) {
   if (group == 0 && transient_[Index(tree_.block(node, 0))]) {
-    return tree_.MarkUnreferenced(node, 0, ++transient_clock_, /*rank=*/0);
+    tree_.MarkUnreferenced(node, 0, ++transient_clock_, /*rank=*/0);
+    tree_.MarkNearEviction(node);  // So the host's memory does not get it.
+    return;
   }
   if (group == 0 && ranks_chats_) {
     // Evicting a leaf may cost its whole branch, which lacks other windows or states. So all blocks of a

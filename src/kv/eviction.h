@@ -13,8 +13,10 @@
 #ifndef KVASIR_KV_EVICTION_H_
 #define KVASIR_KV_EVICTION_H_
 
+#include <algorithm>
 #include <cstdint>
 #include <optional>
+#include <queue>
 #include <string_view>
 #include <vector>
 
@@ -62,6 +64,20 @@ class EvictionHeap {
   void Push(uint32_t item, uint64_t priority, uint64_t stamp = 0);  // REQUIRES: item is absent.
   void Remove(uint32_t item);                                       // REQUIRES: item is present.
   uint32_t Top() const;                                             // REQUIRES: not empty. O(1).
+
+  // Calls visit(item) for the smallest ones in their order, until it returns false.
+  template <typename Visit>
+  void VisitInOrder(const Visit& visit) const {
+    const auto later = [this](uint32_t a, uint32_t b) { return Before(heap_[b], heap_[a]); };
+    std::priority_queue<uint32_t, std::vector<uint32_t>, decltype(later)> next(later);
+    if (!empty()) next.push(0);
+    while (!next.empty() && visit(heap_[next.top()].item)) {
+      const uint32_t first_child = 2 * next.top() + 1;
+      next.pop();
+      for (uint32_t child = first_child; child < std::min(first_child + 2, size()); ++child)
+        next.push(child);
+    }
+  }
 
   uint64_t comparisons() const { return comparisons_; }  // How often entries were compared.
 

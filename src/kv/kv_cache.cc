@@ -478,7 +478,9 @@ bool KvCache::FitsAlone(const Sequence& sequence, uint32_t token_count) const {
 // The usual case of a stream: the tokens fit into blocks that are the sequence's alone.
 bool KvCache::HasOwnRoom(const Sequence& sequence, uint32_t token_count) const {
   const size_t tail_tokens = sequence.tail_tokens.size();
-  if (checkpoints_ || sequence.min_tokens > 0 || tail_tokens == 0 || tail_tokens + token_count > layout_.block_tokens) return false;
+  if (checkpoints_ || sequence.min_tokens > 0 || tail_tokens == 0 ||
+      tail_tokens + token_count > layout_.block_tokens)
+    return false;
   for (uint32_t group = 0; group < group_count(); ++group) {
     if (NeedsCopy(sequence, group)) return false;
   }

@@ -50,6 +50,7 @@
 #include "kv/kv_view.h"
 #include "kv/layout.h"
 #include "kv/listing.h"
+#include "kv/near_eviction.h"
 #include "kv/pins.h"
 #include "kv/prefix_search.h"
 #include "kv/prefix_tree.h"
@@ -216,6 +217,10 @@ class KvCache {
   // Null if the layout has no states.
   Checkpoints* checkpoints() { return checkpoints_.get(); }
   const Checkpoints* checkpoints() const { return checkpoints_.get(); }
+  // As in kv/near_eviction.h, for the victims of the next `count` allocations in group 0.
+  std::vector<EvictableBranch> TakeNearEviction(uint32_t count) {
+    return kvasir::TakeNearEviction(blocks_.tree(), count - std::min(count, free_blocks(0)));
+  }
   KvListing& listing() { return listing_; }
   const KvListing& listing() const { return listing_; }
 

@@ -308,6 +308,7 @@ void PrefixTree::MarkUnreferenced(NodeId id, uint32_t group, uint64_t stamp,
     return;
   }
   node.last_use = now_;
+  node.is_near_eviction = false;
   node.last_turn = turns_.turn_count();
   node.rank = rank.has_value() ? *rank : rule_.Rank(node.uses, node.depth, node.token_count);
   node.stamp = stamp;

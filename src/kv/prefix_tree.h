@@ -123,6 +123,18 @@ class PrefixTree {
   // The node whose block of `group` is evicted next; for group 0 it has no children.
   std::optional<NodeId> Victim(uint32_t group) const;
 
+  // Calls visit(leaf) for Victim(0), and then for the evictable leaves by rank, until it returns false.
+  template <typename Visit>
+  void VisitLeavesByRank(const Visit& visit) const {
+    const std::optional<NodeId> first = Victim(0);
+    if (!first.has_value() || !visit(*first)) return;
+    evictable_[0].VisitInOrder([&](uint32_t block) {
+      return owner(0, BlockId{block}) == first || visit(owner(0, BlockId{block}));
+    });
+  }
+  // Returns false if it has been marked since its last use.
+  bool MarkNearEviction(NodeId node) { return !std::exchange(At(node).is_near_eviction, true); }
+
   // A *cleared* node stays only for the requests that were running when its root was cleared.
   // Later requests do not find it.
   bool is_cleared(NodeId node) const { return At(node).is_cleared; }
@@ -187,6 +199,7 @@ class PrefixTree {
     std::array<bool, kMaxKvGroups> unreferenced{};
     bool used = false;
     bool is_cleared = false;
+    bool is_near_eviction = false;
     uint32_t token_count = 0;        // 0: a root.
     uint32_t comparable_tokens = 0;  // Those before its first mark.
     std::optional<KvMark> member;

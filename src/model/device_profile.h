@@ -18,6 +18,7 @@ struct DeviceProfile {
   double macs_per_us = 50'000;  // In int8 matrix multiplications.
   double launch_us = 0;         // What a step takes even if its model is tiny.
   double usual_bytes = 80e6;    // What a step reads at least, in a model that suits the device.
+  bool copies_aside = false;    // KV is copied in and out while steps run.
 
   // Reading a weight takes as long as so many multiply-accumulates. So up to about as many rows, a step
   // costs little more than one of a single row.

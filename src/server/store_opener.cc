@@ -30,9 +30,6 @@
 namespace kvasir {
 namespace {
 
-// More would delay the start, because all of it is locked then; and other programs cannot have it.
-constexpr uint64_t kMaxAutoHostBytes = uint64_t{16} << 30;
-
 // For memory that KV passes through: with a GPU, page-locked memory.
 AllocateMemory AllocatorFor(gpu::Device* gpu) {
   if (gpu == nullptr) return BlockBuffer::Allocate;
@@ -239,19 +236,20 @@ Status StoreOpener::CheckHostMemory(bool has_gpu) const {
   return CheckMachineHolds("--kv-host-memory", host_memory, bytes);
 }
 
-// Locks the memory of --kv-host-memory. If `auto` cannot have it, only logs that.
+// Opens the store of --kv-host-memory. If `auto` cannot have it, only logs that.
 Status StoreOpener::OpenHostMemory(const KvLayout& layout, const AllocateMemory& allocate,
                                    bool evict_by_uses, OpenedStores* opened) const {
   const bool wanted = host_memory != "auto";
   const uint64_t available = ParseByteSize(available_memory).value_or(AvailableMemoryBytes());
-  uint64_t bytes = std::min(available / 4, kMaxAutoHostBytes);
+  uint64_t bytes = available / 4;
   if (wanted) {
     KV_ASSIGN_OR_RETURN(bytes, ParseByteSize(host_memory));
   }
-  StatusOr<BlockMemory> memory = BlockMemory::Create(bytes, allocate);
+  StatusOr<std::unique_ptr<MemoryStore>> memory = MemoryStore::Create(
+      layout, {.limit_bytes = bytes, .allocate = allocate, .evict_by_uses = evict_by_uses},
+      *opened->clock);
   if (memory.ok()) {
-    opened->stores.push_back(
-        std::make_unique<MemoryStore>(layout, *std::move(memory), evict_by_uses, *opened->clock));
+    opened->stores.push_back(*std::move(memory));
     opened->places = ShownBytes(bytes) + " of this machine's memory";
     return OkStatus();
   }

@@ -10,10 +10,9 @@
 namespace kvasir {
 
 struct BlockMemory::State {
-  explicit State(BlockBuffer whole) : memory(std::move(whole)) {}
-
-  const BlockBuffer memory;
   Mutex mutex;
+  std::map<size_t, BlockBuffer> pieces KV_GUARDED_BY(mutex);  // By offset, with a gap behind each.
+  size_t bytes KV_GUARDED_BY(mutex) = 0;
   size_t free_bytes KV_GUARDED_BY(mutex) = 0;
   std::map<size_t, size_t> free_ranges KV_GUARDED_BY(mutex);  // Offset to length. None touch.
   std::set<std::pair<size_t, size_t>> by_length KV_GUARDED_BY(mutex);  // Their lengths and offsets.
@@ -49,9 +48,22 @@ struct BlockMemory::State {
 
 StatusOr<BlockMemory> BlockMemory::Create(size_t bytes, const AllocateMemory& allocate) {
   KV_ASSIGN_OR_RETURN(BlockBuffer memory, allocate(bytes));
-  auto state = std::make_shared<State>(std::move(memory));
-  state->Free(0, bytes / BlockBuffers::kPageBytes * BlockBuffers::kPageBytes);
-  return BlockMemory(std::move(state));
+  BlockMemory made(std::make_shared<State>());
+  made.Add(std::move(memory));
+  return made;
+}
+
+void BlockMemory::Add(BlockBuffer piece) {
+  constexpr size_t kPage = BlockBuffers::kPageBytes;
+  const size_t bytes = piece.bytes().size();
+  size_t offset = 0;
+  {
+    MutexLock lock(state_->mutex);
+    offset = state_->bytes + state_->pieces.size() * kPage;
+    state_->bytes += bytes;
+    state_->pieces.emplace(offset, std::move(piece));
+  }
+  state_->Free(offset, bytes / kPage * kPage);
 }
 
 BlockMemory::BlockMemory(std::shared_ptr<State> state) : state_(std::move(state)) {}
@@ -66,12 +78,16 @@ std::optional<BlockBuffer> BlockMemory::Take(size_t bytes) {
   const size_t rest = state_->RemoveRange(offset) - length;
   if (rest > 0) state_->AddRange(offset + length, rest);
   state_->free_bytes -= length;
-  const std::span<std::byte> pages = state_->memory.bytes().subspan(offset, length);
+  const auto& [begin, piece] = *std::prev(state_->pieces.upper_bound(offset));
+  const std::span<std::byte> pages = piece.bytes().subspan(offset - begin, length);
   const auto free = [state = state_, offset, length](const void*) { state->Free(offset, length); };
   return BlockBuffer(pages, std::shared_ptr<const void>(pages.data(), free));
 }
 
-size_t BlockMemory::bytes() const { return state_->memory.bytes().size(); }
+size_t BlockMemory::bytes() const {
+  MutexLock lock(state_->mutex);
+  return state_->bytes;
+}
 
 size_t BlockMemory::free_bytes() const {
   MutexLock lock(state_->mutex);

@@ -1,8 +1,8 @@
 // BlockMemory: memory for blocks of any size, which a storage node or a MemoryStore keeps.
 //
-// It is one allocation, and a block gets a range of its pages. So its owner never takes more memory
+// It is one allocation, or those that were added, and a block gets a range of its pages. So its owner never takes more memory
 // than it was given, and device and transport see one region.
-// Thread: any. The ranges may outlive this object.
+// Thread: any. Copies share the memory. The ranges may outlive them.
 #ifndef KVASIR_STORE_BLOCK_MEMORY_H_
 #define KVASIR_STORE_BLOCK_MEMORY_H_
 
@@ -20,6 +20,8 @@ class BlockMemory {
   // kResourceExhausted if the system has no memory.
   static StatusOr<BlockMemory> Create(size_t bytes,
                                       const AllocateMemory& allocate = BlockBuffer::Allocate);
+
+  void Add(BlockBuffer piece);  // No range spans two pieces.
 
   // Takes whole pages from the shortest free range that is long enough; nullopt if there is none.
   // They are free again when the last BlockBuffer that shares them is destroyed.

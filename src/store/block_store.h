@@ -214,6 +214,10 @@ class BlockStore {
   // Its directory, or its URLs without their logins. Empty if it does not outlive this process.
   virtual std::string address() const { return ""; }
 
+  // If so, loads need no buffers, and each offer must have one from Lend, or an empty one if that had none.
+  virtual bool lends_memory() const { return false; }
+  virtual std::optional<BlockBuffer> Lend(uint32_t group) { return std::nullopt; }
+
   virtual void Find(StoreFind find) = 0;
   virtual void Load(StoreLoad load) = 0;
   // Whether each member that has the load's run is slow, or has other loads in flight.

@@ -1,74 +1,99 @@
 #include "store/memory_store.h"
 
-#include <sys/resource.h>
-
 #include <algorithm>
-#include <optional>
+#include <iterator>
 #include <utility>
 
 namespace kvasir {
-namespace {
 
-constexpr int kMemoryStoreNice = 10;
+StatusOr<std::unique_ptr<MemoryStore>> MemoryStore::Create(const KvLayout& layout, Options options,
+                                                           const Clock& clock) {
+  KV_ASSIGN_OR_RETURN(
+      BlockMemory memory,
+      BlockMemory::Create(std::min(options.piece_bytes, options.limit_bytes), options.allocate));
+  return std::unique_ptr<MemoryStore>(
+      new MemoryStore(layout, std::move(options), std::move(memory), clock));
+}
 
-}  // namespace
-
-MemoryStore::MemoryStore(const KvLayout& layout, BlockMemory memory, bool evict_by_uses,
+MemoryStore::MemoryStore(const KvLayout& layout, Options options, BlockMemory memory,
                          const Clock& clock)
-    : codec_(layout, std::nullopt), clock_(clock), table_(std::move(memory), evict_by_uses) {
-  numbers_.limit_bytes = table_.limit_bytes();
-  thread_ = std::thread([this] { Work(); });
+    : options_(std::move(options)),
+      codec_(layout, std::nullopt),
+      clock_(clock),
+      memory_(std::move(memory)),
+      table_(memory_, options_.evict_by_uses) {
+  counted_.limit_bytes = options_.limit_bytes;
+  thread_ = std::thread([this] { Grow(); });
 }
 
 MemoryStore::~MemoryStore() {
-  mailbox_.Close();
+  {
+    const MutexLock lock(mutex_);
+    is_closing_ = true;
+  }
+  changed_.NotifyOne();
   thread_.join();
 }
 
+// It keeps four times as much free as is used, but at most a second of a GPU's prefill.
+bool MemoryStore::WantsPiece() const {
+  constexpr uint64_t kMostFreeBytes = uint64_t{4} << 30;
+  const uint64_t bytes = memory_.bytes(), free_bytes = memory_.free_bytes();
+  return bytes < counted_.limit_bytes &&
+         free_bytes < std::min(4 * (bytes - free_bytes), kMostFreeBytes);
+}
+
+void MemoryStore::Grow() {
+  while (true) {
+    {
+      const MutexLock lock(mutex_);
+      while (!is_closing_ && !WantsPiece()) changed_.Wait(mutex_);
+      if (is_closing_) return;
+    }
+    StatusOr<BlockBuffer> piece =
+        options_.allocate(std::min(options_.piece_bytes, options_.limit_bytes - memory_.bytes()));
+    if (!piece.ok()) break;
+    memory_.Add(*std::move(piece));
+  }
+  const MutexLock lock(mutex_);
+  counted_.limit_bytes = memory_.bytes();
+}
+
+std::optional<BlockBuffer> MemoryStore::Lend(uint32_t group) {
+  const MutexLock lock(mutex_);
+  // The room for a header stays unused, so that loads look like those of other stores.
+  std::optional<BlockBuffer> place = table_.Allocate(codec_.sealed_bytes(group));
+  if (WantsPiece()) changed_.NotifyOne();
+  return place;
+}
+
 void MemoryStore::DropRoot(const BlockHash& root) {
-  mailbox_.With([&](Queue& queue) {
-    std::erase_if(queue.offers, [&](const StoreOffer& offer) { return offer.root == root; });
-  });
-  mailbox_.Post(Drop{root});  // An offer that is being copied now is in the table by then.
+  const MutexLock lock(mutex_);
+  table_.EraseRoot(root);
 }
 
 StoreNumbers MemoryStore::numbers() const {
-  MutexLock lock(mutex_);
-  return numbers_;
+  const MutexLock lock(mutex_);
+  StoreNumbers numbers = counted_;
+  numbers.blocks = table_.blocks();
+  numbers.bytes = table_.bytes();
+  numbers.evicted_blocks = table_.evicted_blocks();
+  return numbers;
 }
 
-void MemoryStore::Work() {
-  ::setpriority(PRIO_PROCESS, 0, kMemoryStoreNice);  // On Linux, of this thread.
-  while (std::optional<Job> job = mailbox_.Take()) {
-    std::visit([this](auto& each) { Do(std::move(each)); }, *job);
-    counted_.blocks = table_.blocks();
-    counted_.bytes = table_.bytes();
-    counted_.limit_bytes = table_.limit_bytes();
-    counted_.evicted_blocks = table_.evicted_blocks();
-    {
-      MutexLock lock(mutex_);
-      numbers_ = counted_;
-    }
-    mailbox_.Reply(&new_replies_);
-  }
+void MemoryStore::Poll(StoreReplies* replies) {
+  const MutexLock lock(mutex_);
+  std::ranges::move(replies_.found, std::back_inserter(replies->found));
+  std::ranges::move(replies_.loaded, std::back_inserter(replies->loaded));
+  replies_.Clear();
 }
 
-std::optional<MemoryStore::Job> MemoryStore::Queue::Next() {
-  std::optional<Job> job;
-  if (!jobs.empty()) {
-    job = std::move(jobs.front());
-    jobs.pop_front();
-  } else if (!offers.empty()) {
-    job = std::move(offers.front());
-    offers.pop_front();
-  }
-  return job;
-}
-
-void MemoryStore::Do(const StoreFind& find) {
+void MemoryStore::Find(StoreFind find) {
   const TimeUs now = clock_.Now();
   StoreReplies::Found found;
   found.ticket = find.ticket;
+  found.ended_at = now;
+  const MutexLock lock(mutex_);
   for (size_t i = 0; i < find.names.size(); ++i) {
     for (uint32_t group = 0; group < find.group_count; ++group) {
       const BlockHash name = codec_.StoredName(find.names[i], group);
@@ -77,10 +102,12 @@ void MemoryStore::Do(const StoreFind& find) {
       found.groups[i] |= static_cast<uint8_t>(1 << group);
     }
   }
-  if (find.ticket != 0) new_replies_.found.push_back(std::move(found));
+  if (find.ticket != 0) replies_.found.push_back(std::move(found));
 }
 
-void MemoryStore::Do(StoreLoad load) {
+void MemoryStore::Load(StoreLoad load) {
+  load.ended_at = clock_.Now();
+  const MutexLock lock(mutex_);
   for (StoreLoad::Block& block : load.blocks) {
     const size_t bytes = codec_.sealed_bytes(block.group);
     std::optional<BlockBuffer> held = table_.Get(codec_.StoredName(block.name, block.group), bytes);
@@ -91,24 +118,20 @@ void MemoryStore::Do(StoreLoad load) {
     counted_.loaded_bytes += bytes;
   }
   counted_.missing_blocks += load.blocks.size() - load.loaded;
-  new_replies_.loaded.push_back(std::move(load));
+  replies_.loaded.push_back(std::move(load));
 }
 
-void MemoryStore::Do(const StoreOffer& offer) {
+void MemoryStore::Offer(StoreOffer offer) {
   const BlockHash name = codec_.StoredName(offer.name, offer.group);
-  if (table_.Contains(name)) return;
   const size_t bytes = codec_.sealed_bytes(offer.group);
-  std::optional<BlockBuffer> place = table_.Allocate(bytes);
-  if (!place.has_value()) {
+  const MutexLock lock(mutex_);
+  if (table_.Contains(name)) return;
+  if (offer.buffer.bytes().empty()) {
     ++counted_.dropped_blocks;
     return;
   }
-  // The room for a header stays unused, so that loads look like those of other stores.
-  const std::span<const std::byte> block =
-      offer.buffer.bytes().subspan(BlockCodec::kHeaderBytes, codec_.block_bytes(offer.group));
-  std::copy(block.begin(), block.end(), place->bytes().begin() + BlockCodec::kHeaderBytes);
   table_.Insert({name, offer.root, bytes, offer.used_at - static_cast<TimeUs>(offer.index), 1},
-                *std::move(place));
+                std::move(offer.buffer));
   ++counted_.stored_blocks;
   counted_.written_bytes += bytes;
 }

@@ -3,18 +3,17 @@
 // What the cache evicts can be copied back from here, which is far faster than computing it again or
 // reading it from the disk. Blocks that are evicted from here are gone; other stores may have copies.
 //
-// Load copies nothing: it replaces the caller's buffers by buffers that share the store's memory.
-// This memory is not used for other blocks while they exist.
-// Thread: as BlockStore. A low-priority thread has the table of blocks and copies offers into it.
+// It copies nothing. The GPU writes an offer into memory that the store has lent, and a load gets buffers
+// that share the store's memory. This memory is not used for other blocks while they exist.
+// Locking memory for a GPU takes about a second for 2 GB, so the store gets it in pieces as it fills.
+// Thread: as BlockStore. It answers at once, and only adds pieces on a thread of its own.
 #ifndef KVASIR_STORE_MEMORY_STORE_H_
 #define KVASIR_STORE_MEMORY_STORE_H_
 
-#include <deque>
+#include <memory>
 #include <optional>
 #include <string>
 #include <thread>
-#include <utility>
-#include <variant>
 
 #include "base/clock.h"
 #include "base/mutex.h"
@@ -23,57 +22,49 @@
 #include "store/block_memory.h"
 #include "store/block_store.h"
 #include "store/node/node_table.h"
-#include "store/store_mailbox.h"
 
 namespace kvasir {
 
 class MemoryStore final : public BlockStore {
  public:
-  // With `evict_by_uses`, evicts the least used blocks first, otherwise those that have been unused
-  // longest. `clock` must outlive the store.
-  MemoryStore(const KvLayout& layout, BlockMemory memory, bool evict_by_uses, const Clock& clock);
+  struct Options {
+    uint64_t limit_bytes = 0;
+    uint64_t piece_bytes = uint64_t{256} << 20;
+    AllocateMemory allocate = BlockBuffer::Allocate;
+    bool evict_by_uses = false;  // Otherwise the blocks that have been unused longest go first.
+  };
+  // Fails if the first piece cannot be had. `clock` must outlive the store.
+  static StatusOr<std::unique_ptr<MemoryStore>> Create(const KvLayout& layout, Options options,
+                                                       const Clock& clock);
   ~MemoryStore() override;
 
   Kind kind() const override { return Kind::kHost; }
-  void Find(StoreFind find) override { mailbox_.Post(std::move(find)); }
-  void Load(StoreLoad load) override { mailbox_.Post(std::move(load)); }
-  void Offer(StoreOffer offer) override { mailbox_.Post(std::move(offer)); }
-  void Poll(StoreReplies* replies) override { mailbox_.Poll(replies); }
-  void DropRoot(const BlockHash& root) override;
-  StoreNumbers numbers() const override;
+  bool lends_memory() const override { return true; }
+  std::optional<BlockBuffer> Lend(uint32_t group) override KV_EXCLUDES(mutex_);
+  void Find(StoreFind find) override KV_EXCLUDES(mutex_);
+  void Load(StoreLoad load) override KV_EXCLUDES(mutex_);
+  void Offer(StoreOffer offer) override KV_EXCLUDES(mutex_);
+  void Poll(StoreReplies* replies) override KV_EXCLUDES(mutex_);
+  void DropRoot(const BlockHash& root) override KV_EXCLUDES(mutex_);
+  StoreNumbers numbers() const override KV_EXCLUDES(mutex_);
   std::string problem() const override { return {}; }
 
  private:
-  struct Drop {
-    BlockHash root;
-  };
-  using Job = std::variant<Drop, StoreFind, StoreLoad, StoreOffer>;
-  struct Queue {
-    std::deque<Job> jobs;           // Requests wait for these.
-    std::deque<StoreOffer> offers;  // No request waits for these.
+  MemoryStore(const KvLayout& layout, Options options, BlockMemory memory, const Clock& clock);
+  bool WantsPiece() const KV_REQUIRES(mutex_);
+  void Grow() KV_EXCLUDES(mutex_);
 
-    void Add(Job job) { jobs.push_back(std::move(job)); }
-    void Add(StoreOffer offer) { offers.push_back(std::move(offer)); }
-    std::optional<Job> Next();
-    bool MustFinish() const { return false; }
-  };
-
-  void Work();
-  void Do(const Drop& drop) { table_.EraseRoot(drop.root); }
-  void Do(const StoreFind& find);
-  void Do(StoreLoad load);
-  void Do(const StoreOffer& offer);
-
+  const Options options_;
   const BlockCodec codec_;  // Only for names and sizes: the blocks do not leave the process.
   const Clock& clock_;
-  // Only thread_ uses these three.
-  NodeTable table_;
-  StoreNumbers counted_;
-  StoreReplies new_replies_;
+  BlockMemory memory_;  // The table shares it.
 
-  StoreMailbox<Queue> mailbox_;
   mutable Mutex mutex_;
-  StoreNumbers numbers_ KV_GUARDED_BY(mutex_);
+  CondVar changed_;
+  NodeTable table_ KV_GUARDED_BY(mutex_);
+  StoreNumbers counted_ KV_GUARDED_BY(mutex_);
+  StoreReplies replies_ KV_GUARDED_BY(mutex_);
+  bool is_closing_ KV_GUARDED_BY(mutex_) = false;
 
   std::thread thread_;  // The last member: it uses all others.
 };

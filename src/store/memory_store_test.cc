@@ -32,7 +32,7 @@ class MemoryStoreTest : public ::testing::Test {
     group_count_ = group_count;
     codec_.emplace(layout, std::nullopt);
     buffers_ = *BlockBuffers::Create(codec_->largest_sealed_bytes(), 1 << 20);
-    store_ = std::make_unique<MemoryStore>(layout, *BlockMemory::Create(bytes), false, clock_);
+    store_ = *MemoryStore::Create(layout, {bytes}, clock_);
   }
 
   template <typename Condition>
@@ -44,13 +44,11 @@ class MemoryStoreTest : public ::testing::Test {
     return static_cast<std::byte>(number * 2 + group);
   }
 
-  // Returns when the store has it or has refused it.
   void Offer(uint32_t number, uint32_t index, uint32_t group = 0) {
-    BlockBuffer buffer = *buffers_->Take();
-    std::ranges::fill(BlockIn(buffer, group), ByteOf(number, group));
+    BlockBuffer buffer = store_->Lend(group).value_or(BlockBuffer({}, nullptr));
+    if (!buffer.bytes().empty()) std::ranges::fill(BlockIn(buffer, group), ByteOf(number, group));
     store_->Offer(
         {kRoot, kRoot, NumberedName(number), index, group, clock_.now, std::move(buffer)});
-    Await([&] { return buffers_->free_count() == buffers_->count(); });
   }
 
   std::vector<uint8_t> Find(uint32_t first, uint32_t end) {
@@ -152,6 +150,28 @@ TEST_F(MemoryStoreTest, LoadedBlocksOutliveTheirEviction) {
   ExpectBytes(large, 0);
   store_->DropRoot(kRoot);
   EXPECT_TRUE(Find(0, 60).empty());
+}
+
+TEST_F(MemoryStoreTest, ItGetsItsMemoryOnlyAsItFills) {
+  constexpr size_t kPiece = 64 << 10;
+  Open(1, kPiece);
+  KvLayout layout;
+  layout.groups = {KvGroup{{0}, 1, 64, 0}};
+  std::atomic<size_t> allocated = 0;
+  const auto allocate = [&](size_t bytes) {
+    StatusOr<BlockBuffer> piece = BlockBuffer::Allocate(bytes);
+    allocated += bytes;
+    return piece;
+  };
+  store_ = *MemoryStore::Create(layout, {20 * kPiece, kPiece, allocate}, clock_);
+  Offer(0, 0);
+  EXPECT_EQ(allocated, kPiece);
+  Await([&, number = std::make_shared<uint32_t>(0)] {
+    Offer(++*number, 0);
+    return store_->numbers().bytes > 10 * kPiece && allocated >= 20 * kPiece;
+  });
+  store_ = nullptr;
+  EXPECT_EQ(allocated, 20 * kPiece);
 }
 
 TEST_F(MemoryStoreTest, ABlockThatIsTooLargeIsRefused) {

@@ -141,7 +141,8 @@ class BothRunners {
     const std::optional<BestLogits> best = gpu_->best_logits(row);
     const float largest = whole.values[ArgMax(whole)];
     const auto count_within = [&](float distance) {
-      return static_cast<size_t>(std::ranges::count_if(whole.values, [&](float x) { return largest - x <= distance; }));
+      return static_cast<size_t>(
+          std::ranges::count_if(whole.values, [&](float x) { return largest - x <= distance; }));
     };
     if (!best.has_value()) {
       EXPECT_TRUE(!std::isfinite(largest) || count_within(0.002F) > wish.count);

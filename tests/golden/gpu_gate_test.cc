@@ -100,8 +100,8 @@ TEST(GpuGate, TheLargestStepFitsTheGrids) {
 
 // The last logit is alone in its block.
 TEST(GpuGate, TheBestLogitsOfSeveralBlocks) {
-  ExpectSameBits(LoadShape("wide", {.layers = 1, .vocab = 9 * kLogitsBlock + 1, .context = 512}), 100,
-                 {});
+  ExpectSameBits(LoadShape("wide", {.layers = 1, .vocab = 9 * kLogitsBlock + 1, .context = 512}),
+                 100, {});
 }
 
 // docs/dev/GPU_KERNELS.md lists them.

@@ -18,14 +18,18 @@ std::string SaltOfClient(const ApiKeys& keys, uint32_t tenant, const HttpRequest
 
 void RemoveFromMemory(Engine& engine, const BlockHash& root) {
   constexpr uint32_t kBlocksInTurn = 64;
-  for (BlockStore* store : engine.stores()) {
-    if (store->kind() == BlockStore::Kind::kHost) store->DropRoot(root);
-  }
+  const auto drop_in_host = [&engine, root] {
+    for (BlockStore* store : engine.stores()) {
+      if (store->kind() == BlockStore::Kind::kHost) store->DropRoot(root);
+    }
+  };
+  drop_in_host();
   // An engine that refuses this is stopping, or so busy that it soon evicts its oldest blocks anyway.
-  (void)engine.Ask([&engine, root, next = std::optional(KvCursor())](
+  (void)engine.Ask([&engine, root, drop_in_host, next = std::optional(KvCursor())](
                        const StatusOr<KvCache*>& cache, TimeUs now) mutable {
     if (!cache.ok()) return true;
     engine.StopTransfers(root, now);
+    drop_in_host();  // It gets the blocks that near their eviction.
     next = (*cache)->listing().Clear(root, *next, kBlocksInTurn).next;
     return !next.has_value();
   });

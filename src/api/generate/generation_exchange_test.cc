@@ -56,7 +56,7 @@ class GenerationExchangeTest : public ::testing::Test {
   // The KV memory is so small that prompts are evicted, and come back from the store.
   void LoadModel(const SchedulerOptions& scheduler = {}) {
     fake_ = std::make_unique<FakeEngine>(
-        FakeEngine::Options{.scheduler = scheduler, .stores = {&store_}, .block_count = 72},
+        FakeEngine::Options{.scheduler = scheduler, .stores = {store_.get()}, .block_count = 72},
         clock_);
     auto model = std::make_shared<ServedModel>();
     model->text = &fake_->text();
@@ -141,7 +141,8 @@ class GenerationExchangeTest : public ::testing::Test {
   }
 
   ManualClock clock_;
-  MemoryStore store_{FakeEngine::Layout(), BlockMemory::Create(4 << 20).value(), false, clock_};
+  std::unique_ptr<MemoryStore> store_ =
+      *MemoryStore::Create(FakeEngine::Layout(), {4 << 20}, clock_);
   std::unique_ptr<FakeEngine> fake_;
   ApiService service_;
   std::unique_ptr<HttpServer> server_;

@@ -225,7 +225,7 @@ namespace {
 constexpr double kLeastGainAlone = 1.02;
 constexpr double kLeastGainTogether = 1.08;
 constexpr double kLeastChance = 0.05;  // Worse guesses never pay.
-constexpr uint32_t kMaxRows = 256;  // Guesses in one step.
+constexpr uint32_t kMaxRows = 256;     // Guesses in one step.
 static_assert(1 + kMaxDraftTokens <= LoneStreamCost::kMaxRows);
 
 }  // namespace

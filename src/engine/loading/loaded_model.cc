@@ -290,7 +290,8 @@ StepCost::Options LoadedModel::cost() const {
   cost.device = runner_->profile();
   const KvLayout& layout = runner_->kv_layout();
   if (layout.groups.front().window == 0) {
-    cost.context_share = static_cast<double>(layout.block_bytes(0)) / layout.block_tokens / static_cast<double>(weights_->step_bytes(/*rows=*/1));
+    cost.context_share = static_cast<double>(layout.block_bytes(0)) / layout.block_tokens /
+                         static_cast<double>(weights_->step_bytes(/*rows=*/1));
   }
   cost.initial_macs_per_us = cost.device.macs_per_us;
   cost.unpacks_weights = gpu_ != nullptr || UnpacksWeights(config_, *weights_, *team_);

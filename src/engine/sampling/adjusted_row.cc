@@ -86,7 +86,8 @@ void AdjustedRow::Mask(std::span<const uint64_t> allowed) {
     const std::span<float> values = CopyOf(0);
     for (size_t i = 0; i < ids_.size(); ++i) {
       const size_t word = ids_[i] / kMaskWordBits;
-      if (word >= allowed.size() || (allowed[word] >> ids_[i] % kMaskWordBits & 1) == 0) values[i] = -INFINITY;
+      if (word >= allowed.size() || (allowed[word] >> ids_[i] % kMaskWordBits & 1) == 0)
+        values[i] = -INFINITY;
     }
     return;
   }

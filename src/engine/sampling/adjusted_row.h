@@ -56,7 +56,9 @@ class AdjustedRow {
 
   uint32_t size() const { return static_cast<uint32_t>(raw_.values.size()); }
   size_t block_count() const { return LogitsBlocks(size()); }
-  TokenId TokenAt(uint32_t index) const { return TokenId{static_cast<int32_t>(ids_.empty() ? index : ids_[index])}; }
+  TokenId TokenAt(uint32_t index) const {
+    return TokenId{static_cast<int32_t>(ids_.empty() ? index : ids_[index])};
+  }
   uint32_t unlisted_changes() const { return unlisted_changes_; }
   std::span<const float> block(size_t index) const;
   float value(uint32_t id) const { return block(id / kLogitsBlock)[id % kLogitsBlock]; }

@@ -195,7 +195,8 @@ uint32_t Draw(double uniform, Kept kept, RankedWeights& weights) {
 }
 
 // All that follows top_p. Returns the token's index in the row.
-uint32_t DrawFromNucleus(const SamplingOptions& options, uint64_t position, Kept kept, RankedWeights& weights) {
+uint32_t DrawFromNucleus(const SamplingOptions& options, uint64_t position, Kept kept,
+                         RankedWeights& weights) {
   const uint64_t seed = options.seed + options.choice;
   kept = KeepTypical(options.typical_p, kept, weights);
   // XTC needs a random number of its own, and no sequence reaches the position ~position.
@@ -207,16 +208,19 @@ uint32_t DrawFromNucleus(const SamplingOptions& options, uint64_t position, Kept
 }
 
 // The ranks [0, known.end) are the first of a larger set, whose mass is from `least` to `most`.
-std::optional<uint32_t> DrawFromFirst(const SamplingOptions& options, uint64_t position, Kept known, double least,
-                                      double most, RankedWeights& weights) {
+std::optional<uint32_t> DrawFromFirst(const SamplingOptions& options, uint64_t position, Kept known,
+                                      double least, double most, RankedWeights& weights) {
   if (options.top_p < 1.0f) {
     const Kept widest = KeepByTopP(options.top_p, {0, known.end, most}, weights);
-    const bool is_known = widest.mass >= double{options.top_p} * most &&
-                          KeepByTopP(options.top_p, {0, known.end, least}, weights).end == widest.end;
-    return is_known ? std::optional(DrawFromNucleus(options, position, widest, weights)) : std::nullopt;
+    const bool is_known =
+        widest.mass >= double{options.top_p} * most &&
+        KeepByTopP(options.top_p, {0, known.end, least}, weights).end == widest.end;
+    return is_known ? std::optional(DrawFromNucleus(options, position, widest, weights))
+                    : std::nullopt;
   }
   const double uniform = UniformAt(options.seed + options.choice, position);
-  if (options.xtc_probability > 0.0f || uniform * most >= known.mass * (1 - BestLogits::kMassError)) return std::nullopt;
+  if (options.xtc_probability > 0.0f || uniform * most >= known.mass * (1 - BestLogits::kMassError))
+    return std::nullopt;
   const uint32_t last = Draw(uniform, {0, known.end, most}, weights);
   return Draw(uniform, {0, known.end, least}, weights) == last ? std::optional(last) : std::nullopt;
 }
@@ -238,36 +242,42 @@ TokenId DrawToken(const SamplingOptions& options, float max, uint64_t position,
     const double reach = double{options.top_n_sigma} * weights.ScoreDeviation();
     least_weight = std::max(least_weight, ExpNonPositive(-reach));
   }
-  const Kept kept = KeepByTopP(options.top_p, KeepBest(least_weight, options.top_k, weights), weights);
+  const Kept kept =
+      KeepByTopP(options.top_p, KeepBest(least_weight, options.top_k, weights), weights);
   return scratch.adjusted.TokenAt(DrawFromNucleus(options, position, kept, weights));
 }
 
-std::optional<TokenId> DrawListedToken(const SamplingOptions& options, float max, const Unlisted& unlisted,
-                                       uint64_t position, SamplerScratch& scratch) {
+std::optional<TokenId> DrawListedToken(const SamplingOptions& options, float max,
+                                       const Unlisted& unlisted, uint64_t position,
+                                       SamplerScratch& scratch) {
   AdjustedRow& logits = scratch.adjusted;
   RankedWeights weights(logits, max, options.temperature, scratch);
   // Only the tokens above the ceiling have known ranks.
   std::array<float, kMaxBestLogits> parted;
-  const auto rest = std::partition_copy(logits.block(0).begin(), logits.block(0).end(), parted.begin(), parted.rbegin(),
-                        [&](float logit) { return logit > unlisted.ceiling; });
-  const std::span<const float> above(parted.begin(), rest.first), below(rest.second.base(), parted.end());
+  const auto rest =
+      std::partition_copy(logits.block(0).begin(), logits.block(0).end(), parted.begin(),
+                          parted.rbegin(), [&](float logit) { return logit > unlisted.ceiling; });
+  const std::span<const float> above(parted.begin(), rest.first),
+      below(rest.second.base(), parted.end());
   Kept known = {0, static_cast<uint32_t>(above.size()), MassOf(above, max, options.temperature)};
   const double listed_rest = MassOf(below, max, options.temperature);
-  double least_rest = unlisted.least_mass + listed_rest, most_rest = unlisted.most_mass + listed_rest;
+  double least_rest = unlisted.least_mass + listed_rest,
+         most_rest = unlisted.most_mass + listed_rest;
   if (options.top_k != 0 || options.min_p > 0.0f) {
     const uint32_t known_count = known.end, top_k = options.top_k != 0 ? options.top_k : UINT32_MAX;
     if (top_k <= known_count) weights.Expect(top_k);
     known = KeepHeavy(options.min_p, std::min(top_k, known_count), weights);
     const double heaviest_rest = ExpNonPositive(weights.ScoreOf(unlisted.ceiling));
     if (known.end == top_k || known.end < known_count || heaviest_rest < options.min_p) {
-      return logits.TokenAt(DrawFromNucleus(options, position, KeepByTopP(options.top_p, known, weights), weights));
+      return logits.TokenAt(
+          DrawFromNucleus(options, position, KeepByTopP(options.top_p, known, weights), weights));
     }
     least_rest = 0;
     most_rest = std::min(most_rest, (top_k - known.end) * heaviest_rest);
   }
-  const std::optional<uint32_t> index =
-      DrawFromFirst(options, position, known, (known.mass + least_rest) * (1 - BestLogits::kMassError),
-                    (known.mass + most_rest) * (1 + BestLogits::kMassError), weights);
+  const std::optional<uint32_t> index = DrawFromFirst(
+      options, position, known, (known.mass + least_rest) * (1 - BestLogits::kMassError),
+      (known.mass + most_rest) * (1 + BestLogits::kMassError), weights);
   return index.has_value() ? std::optional(logits.TokenAt(*index)) : std::nullopt;
 }
 

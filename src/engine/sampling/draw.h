@@ -38,8 +38,9 @@ struct Unlisted {
 
 // The same token as DrawToken gives on the whole row, or nullopt if that might depend on the unlisted ones.
 // REQUIRES: `max` is above their ceiling; the options have neither top_n_sigma nor typical_p.
-std::optional<TokenId> DrawListedToken(const SamplingOptions& options, float max, const Unlisted& unlisted,
-                                       uint64_t position, SamplerScratch& scratch);
+std::optional<TokenId> DrawListedToken(const SamplingOptions& options, float max,
+                                       const Unlisted& unlisted, uint64_t position,
+                                       SamplerScratch& scratch);
 
 }  // namespace kvasir
 

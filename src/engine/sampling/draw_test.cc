@@ -173,7 +173,8 @@ TEST(DrawToken, XtcActsAsOftenAsItsProbabilitySaysAndLeavesTheDrawAlone) {
 std::vector<float> ZipfLogits(uint32_t count, Rng& rng) {
   const float steepness = 1.2f + 2 * std::abs(rng.Normal());
   std::vector<float> logits(count);
-  for (uint32_t i = 0; i < count; ++i) logits[i] = 9 - steepness * std::log(i + 1.0f) + 0.2f * rng.Normal();
+  for (uint32_t i = 0; i < count; ++i)
+    logits[i] = 9 - steepness * std::log(i + 1.0f) + 0.2f * rng.Normal();
   for (uint32_t i = 1; i < count; ++i) std::swap(logits[i], logits[rng.Below(i + 1)]);
   return logits;
 }
@@ -213,9 +214,11 @@ TEST(DrawListedToken, GivesTheTokenOfTheWholeRowAndMostlyHasOne) {
     // A short list leaves much to the bounds.
     BestWish wish = sampler.best_wish();
     if (seed % 3 == 0) wish.count = 8;
-    const ListedLogits listed(logits, wish, 1 + (seed % 2 == 0 ? 0.9 : -0.9) * BestLogits::kMassError);
+    const ListedLogits listed(logits, wish,
+                              1 + (seed % 2 == 0 ? 0.9 : -0.9) * BestLogits::kMassError);
     for (uint64_t position = 0; position < 100; ++position, ++draws) {
-      const std::optional<TokenId> token = sampler.Sample(listed.view(), position, scratch, banned, {}, allowed);
+      const std::optional<TokenId> token =
+          sampler.Sample(listed.view(), position, scratch, banned, {}, allowed);
       if (!token.has_value()) continue;
       ++decided;
       ASSERT_EQ(*token, sampler.Sample(logits, position, scratch, banned, {}, allowed));

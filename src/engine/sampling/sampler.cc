@@ -78,7 +78,9 @@ Sampler::Sampler(SamplingOptions options, uint32_t vocab_size, uint32_t max_toke
 BestWish Sampler::best_wish() const {
   constexpr uint32_t kForLargest = 8;  // The first few may be forbidden.
   if (takes_largest()) return {kForLargest};
-  const bool rewards_repeats = options_.repetition_penalty < 1.0f || options_.presence_penalty < 0.0f || options_.frequency_penalty < 0.0f;
+  const bool rewards_repeats = options_.repetition_penalty < 1.0f ||
+                               options_.presence_penalty < 0.0f ||
+                               options_.frequency_penalty < 0.0f;
   if (rewards_repeats) return {};  // Any token might rise to the top.
   if (options_.greedy()) return {kMaxBestLogits};
   if (options_.top_n_sigma > 0.0f || options_.typical_p < 1.0f) return {};
@@ -162,7 +164,8 @@ void Sampler::PenalizeRecent(std::span<const TokenId> ahead, SamplerScratch& scr
   }
 }
 
-uint32_t Sampler::Adjust(std::span<const TokenId> banned, std::span<const TokenId> ahead, std::span<const uint64_t> allowed, SamplerScratch& scratch) const {
+uint32_t Sampler::Adjust(std::span<const TokenId> banned, std::span<const TokenId> ahead,
+                         std::span<const uint64_t> allowed, SamplerScratch& scratch) const {
   AdjustedRow& logits = scratch.adjusted;
   for (const auto& [id, bias] : options_.logit_bias) logits.Change(id) += bias;
   if (penalizes_all_) {
@@ -192,9 +195,10 @@ TokenId Sampler::Sample(const LogitsRow& raw, uint64_t position, SamplerScratch&
   return DrawToken(options_, max, position, scratch);
 }
 
-std::optional<TokenId> Sampler::Sample(const BestLogits& best, uint64_t position, SamplerScratch& scratch,
-                        std::span<const TokenId> banned, std::span<const TokenId> ahead,
-                        std::span<const uint64_t> allowed) const {
+std::optional<TokenId> Sampler::Sample(const BestLogits& best, uint64_t position,
+                                       SamplerScratch& scratch, std::span<const TokenId> banned,
+                                       std::span<const TokenId> ahead,
+                                       std::span<const uint64_t> allowed) const {
   AdjustedRow& logits = scratch.adjusted;
   logits.Reset(best);
   const uint32_t first = Adjust(banned, ahead, allowed, scratch);
@@ -204,20 +208,24 @@ std::optional<TokenId> Sampler::Sample(const BestLogits& best, uint64_t position
   Unlisted unlisted = {.ceiling = floor};
   uint32_t raised = 0;
   for (const auto& [id, bias] : options_.logit_bias) {
-    if (bias <= 0.0f || std::ranges::binary_search(best.ids, static_cast<uint32_t>(Index(id)))) continue;
+    if (bias <= 0.0f || std::ranges::binary_search(best.ids, static_cast<uint32_t>(Index(id))))
+      continue;
     unlisted.ceiling = std::max(unlisted.ceiling, floor + bias);
     ++raised;
   }
   if (!(max > unlisted.ceiling) || !std::isfinite(max)) return std::nullopt;
   if (options_.greedy()) return logits.TokenAt(first);
 
-  const auto weight = [&](float logit, float top) { return std::exp((double{logit} - top) / options_.temperature); };
+  const auto weight = [&](float logit, float top) {
+    return std::exp((double{logit} - top) / options_.temperature);
+  };
   const double raw_rest = best.mass - MassOf(best.values, raw_max, options_.temperature);
   const double error = BestLogits::kMassError * best.mass, to_max = weight(raw_max, max);
   unlisted.most_mass = (raw_rest + error) * to_max + raised * weight(unlisted.ceiling, max);
   if (!std::isfinite(unlisted.most_mass)) return std::nullopt;
   if (allowed.empty()) {
-    unlisted.least_mass = std::max(0.0, (raw_rest - error) * to_max - logits.unlisted_changes() * weight(floor, max));
+    unlisted.least_mass =
+        std::max(0.0, (raw_rest - error) * to_max - logits.unlisted_changes() * weight(floor, max));
   }
   return DrawListedToken(options_, max, unlisted, position, scratch);
 }
@@ -229,7 +237,8 @@ LogProbReport ReportOf(float log_sum, uint32_t index, uint32_t top_count, Sample
   AdjustedRow& logits = scratch.adjusted;
   LogProbReport report;
   report.log_prob = logits.value(index) - log_sum;
-  const uint32_t count = top_count == 0 ? 0 : logits.TopK(top_count, scratch.selection, scratch.ranking);
+  const uint32_t count =
+      top_count == 0 ? 0 : logits.TopK(top_count, scratch.selection, scratch.ranking);
   report.top.reserve(count);
   for (const uint32_t ranked : std::span(scratch.ranking).first(count)) {
     report.top.push_back({logits.TokenAt(ranked), logits.value(ranked) - log_sum});
@@ -245,11 +254,13 @@ LogProbReport ReportLogProbs(const LogitsRow& logits, TokenId token, uint32_t to
   return ReportOf(LogSumExp(logits), static_cast<uint32_t>(Index(token)), top_count, scratch);
 }
 
-std::optional<LogProbReport> ReportLogProbs(const BestLogits& best, TokenId token, uint32_t top_count, SamplerScratch& scratch) {
+std::optional<LogProbReport> ReportLogProbs(const BestLogits& best, TokenId token,
+                                            uint32_t top_count, SamplerScratch& scratch) {
   const auto found = std::ranges::find(best.ids, static_cast<uint32_t>(Index(token)));
   if (found == best.ids.end() || top_count > best.ids.size()) return std::nullopt;
   scratch.adjusted.Reset(best);
-  return ReportOf(LogSumExp(best.maxima, best.sums), static_cast<uint32_t>(found - best.ids.begin()), top_count, scratch);
+  return ReportOf(LogSumExp(best.maxima, best.sums),
+                  static_cast<uint32_t>(found - best.ids.begin()), top_count, scratch);
 }
 
 uint32_t RankOf(const LogitsRow& logits, TokenId token) {

@@ -81,14 +81,16 @@ class Sampler {
   // The same token as Sample gives on the whole row, or nullopt if the best logits do not decide it.
   // REQUIRES: they are those of best_wish(), or more.
   std::optional<TokenId> Sample(const BestLogits& best, uint64_t position, SamplerScratch& scratch,
-                                std::span<const TokenId> banned = {}, std::span<const TokenId> ahead = {},
+                                std::span<const TokenId> banned = {},
+                                std::span<const TokenId> ahead = {},
                                 std::span<const uint64_t> allowed = {}) const;
   BestWish best_wish() const;
 
   const SamplingOptions& options() const { return options_; }
   // Whether Sample without banned tokens chooses the largest logit, unless its token is suppressed.
   bool takes_largest() const {
-    return options_.greedy() && options_.logit_bias.empty() && !options_.has_penalties() && !options_.dry.on();
+    return options_.greedy() && options_.logit_bias.empty() && !options_.has_penalties() &&
+           !options_.dry.on();
   }
   bool Suppresses(TokenId token) const;
 
@@ -101,7 +103,8 @@ class Sampler {
   std::span<const TokenId> Recent(size_t count, std::span<const TokenId> ahead,
                                   SamplerScratch& scratch) const;
   // Applies all to scratch.adjusted, and returns the index of its largest value.
-  uint32_t Adjust(std::span<const TokenId> banned, std::span<const TokenId> ahead, std::span<const uint64_t> allowed, SamplerScratch& scratch) const;
+  uint32_t Adjust(std::span<const TokenId> banned, std::span<const TokenId> ahead,
+                  std::span<const uint64_t> allowed, SamplerScratch& scratch) const;
   void PenalizeAll(std::span<const TokenId> ahead, AdjustedRow& logits) const;
   void PenalizeRecent(std::span<const TokenId> ahead, SamplerScratch& scratch) const;
   void Penalize(TokenId token, uint32_t times_generated, AdjustedRow& logits) const;
@@ -121,7 +124,8 @@ class Sampler {
 LogProbReport ReportLogProbs(const LogitsRow& logits, TokenId token, uint32_t top_count,
                              SamplerScratch& scratch);
 // nullopt if the report needs other logits. REQUIRES: `best` has the blocks' sums.
-std::optional<LogProbReport> ReportLogProbs(const BestLogits& best, TokenId token, uint32_t top_count, SamplerScratch& scratch);
+std::optional<LogProbReport> ReportLogProbs(const BestLogits& best, TokenId token,
+                                            uint32_t top_count, SamplerScratch& scratch);
 uint32_t RankOf(const LogitsRow& logits, TokenId token);
 
 // e^x for x <= 0, relative error <= 1e-14, the same bits everywhere; 0 below -708.

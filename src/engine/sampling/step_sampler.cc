@@ -57,7 +57,8 @@ void StepSampler::FollowGrammars(const StepPlan& plan) {
     ++answers_.back().end;
     tokens_.emplace_back().token = kNotNeeded;
   }
-  if (std::ranges::any_of(answers_, &Answer::grammar)) std::ranges::sort(answers_, {}, &Answer::grammar);
+  if (std::ranges::any_of(answers_, &Answer::grammar))
+    std::ranges::sort(answers_, {}, &Answer::grammar);
   Share(answers_.size(), [&](uint32_t answer, SamplerScratch&) { FollowGrammarOf(plan, answer); });
 }
 
@@ -74,7 +75,8 @@ void StepSampler::FollowGrammarOf(const StepPlan& plan, uint32_t first_answer) {
 
 TokenId StepSampler::LargestOf(uint32_t row) const {
   const std::optional<BestLogits> best = runner_.best_logits(row);
-  return TokenId{static_cast<int32_t>(best.has_value() ? best->ids[ArgMax(best->values)] : ArgMax(runner_.logits_row(row)))};
+  return TokenId{static_cast<int32_t>(best.has_value() ? best->ids[ArgMax(best->values)]
+                                                       : ArgMax(runner_.logits_row(row)))};
 }
 
 void StepSampler::Prepare(const StepPlan& plan, const Answer& answer) {
@@ -82,7 +84,8 @@ void StepSampler::Prepare(const StepPlan& plan, const Answer& answer) {
     const PlannedSample& sample = plan.samples[i];
     const bool decided = i > answer.begin && tokens_[i - 1].token != kUndecided;
     if (decided && tokens_[i - 1].token != sample.ahead.back()) return;
-    const TokenId largest = sample.sequence->chooses_largest() ? LargestOf(sample.logits_row) : kUndecided;
+    const TokenId largest =
+        sample.sequence->chooses_largest() ? LargestOf(sample.logits_row) : kUndecided;
     tokens_[i].token = sample.sequence->ChooseLargest(largest, sample.ahead).value_or(kUndecided);
     if (tokens_[i].token == kUndecided) sample.sequence->Allow(sample.ahead, &masks_[i]);
   }
@@ -100,19 +103,25 @@ void StepSampler::Sample(const StepPlan& plan) {
   if (answers_.empty()) return;
   fetched_rows_.clear();
   for (const Answer& answer : answers_) {
-    for (uint32_t i = answer.begin; i < answer.end; ++i) fetched_rows_.push_back(plan.samples[i].logits_row);
+    for (uint32_t i = answer.begin; i < answer.end; ++i)
+      fetched_rows_.push_back(plan.samples[i].logits_row);
   }
   runner_.FetchLogits(fetched_rows_);
-  Share(answers_.size(), [&](uint32_t unit, SamplerScratch& scratch) { SampleAnswer(plan, answers_[unit], scratch); });
+  Share(answers_.size(), [&](uint32_t unit, SamplerScratch& scratch) {
+    SampleAnswer(plan, answers_[unit], scratch);
+  });
 }
 
-bool StepSampler::SampleAmongBest(const PlannedSample& sample, uint32_t index, const BestLogits& best, SamplerScratch& scratch) {
+bool StepSampler::SampleAmongBest(const PlannedSample& sample, uint32_t index,
+                                  const BestLogits& best, SamplerScratch& scratch) {
   SampledToken& sampled = tokens_[index];
   if (sampled.token == kUndecided) {
-    sampled.token = sample.sequence->ChooseAmong(masks_[index], best, scratch, sample.ahead).value_or(kUndecided);
+    sampled.token = sample.sequence->ChooseAmong(masks_[index], best, scratch, sample.ahead)
+                        .value_or(kUndecided);
   }
   if (sampled.token == kUndecided || !sample.want_logprobs) return sampled.token != kUndecided;
-  std::optional<LogProbReport> report = ReportLogProbs(best, sampled.token, sample.top_logprobs, scratch);
+  std::optional<LogProbReport> report =
+      ReportLogProbs(best, sampled.token, sample.top_logprobs, scratch);
   if (report.has_value()) sampled.logprobs = *std::move(report);
   return report.has_value();
 }

@@ -55,14 +55,15 @@ class StepSampler {
   void Prepare(const StepPlan& plan, const Answer& answer);
   // Moves answer.begin to the first sample that needs its whole row, or else to the end.
   void SampleAnswer(const StepPlan& plan, Answer& answer, SamplerScratch& scratch);
-  bool SampleAmongBest(const PlannedSample& sample, uint32_t index, const BestLogits& best, SamplerScratch& scratch);
+  bool SampleAmongBest(const PlannedSample& sample, uint32_t index, const BestLogits& best,
+                       SamplerScratch& scratch);
   TokenId LargestOf(uint32_t row) const;
   void Score(const PlannedScore& score, SampledToken& result, SamplerScratch& scratch) const;
 
   ModelRunner& runner_;
   WorkerTeam* const team_;
   std::vector<SamplerScratch> scratch_;  // By worker.
-  std::vector<Answer> answers_;  // Those of one grammar are neighbours.
+  std::vector<Answer> answers_;          // Those of one grammar are neighbours.
   std::vector<uint32_t> fetched_rows_;
   std::vector<std::vector<uint64_t>> masks_;  // By sample; empty: all tokens are allowed.
   std::vector<SampledToken> tokens_;

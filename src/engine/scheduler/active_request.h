@@ -74,6 +74,7 @@ struct Choice {
   // These three limit what a flex request saves (engine/stores/store_saver.h).
   uint32_t marked_blocks = 0;   // So many of its first blocks go to all stores.
   uint32_t shared_blocks = 0;   // So many go to the stores without a budget for jobs.
+  bool feeds_host = false;      // See StoreSaver::FeedHost.
   uint32_t skipped_stores = 0;  // One bit for each store that gets no blocks beyond those.
 
   ChoiceImages images;  // ImageSupply.

@@ -91,10 +91,11 @@ template <typename KeyOf>
 void ChoiceLists::SortRunning(const KeyOf& key_of) {
   if (running_.empty()) return;
   auto before = key_of(*running_.front());
-  const bool is_sorted = std::all_of(running_.begin() + 1, running_.end(), [&](const Choice* choice) {
-    const auto own = key_of(*choice);
-    return std::exchange(before, own) < own;
-  });
+  const bool is_sorted =
+      std::all_of(running_.begin() + 1, running_.end(), [&](const Choice* choice) {
+        const auto own = key_of(*choice);
+        return std::exchange(before, own) < own;
+      });
   if (!is_sorted) std::ranges::sort(running_, {}, [&](const Choice* one) { return key_of(*one); });
 }
 

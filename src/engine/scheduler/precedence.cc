@@ -1,6 +1,5 @@
 #include "engine/scheduler/precedence.h"
 
-
 namespace kvasir {
 
 bool Outranks(const Choice& choice, const Choice& holder) {

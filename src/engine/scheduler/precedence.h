@@ -75,11 +75,17 @@ using MemoryRank = std::tuple<bool, bool, bool, int64_t, uint32_t, uint64_t, uin
 // it does not count for memory.
 inline MemoryRank MemoryRankOf(const Choice& choice) {
   const Precedence own = PrecedenceOf(choice, Resource::kMemory);
-  return {choice.waits_for != WaitReason::kNone, choice.place_in_key > 0,
-                      choice.place_in_client > 0, own.urgency.priority, choice.place_in_key,
-                      own.arrival, own.index};
+  return {choice.waits_for != WaitReason::kNone,
+          choice.place_in_key > 0,
+          choice.place_in_client > 0,
+          own.urgency.priority,
+          choice.place_in_key,
+          own.arrival,
+          own.index};
 }
-inline bool RanksBefore(const Choice& a, const Choice& b) { return MemoryRankOf(a) < MemoryRankOf(b); }
+inline bool RanksBefore(const Choice& a, const Choice& b) {
+  return MemoryRankOf(a) < MemoryRankOf(b);
+}
 
 // The next two compare a waiting choice with a holder: a choice that has a place or memory. Both
 // are false for holders of another client. The waiting choice counts with the priority and tier

@@ -47,7 +47,8 @@ uint32_t RowsForEncoding(const Choice& choice, const StepCost& cost) {
 void PromptOrder::Sort(std::span<Choice*> prompts) {
   keyed_.clear();
   for (Choice* choice : prompts) {
-    keyed_.emplace_back(UrgencyOf(*choice, Resource::kStep), choice->remaining(kv_) + RowsForEncoding(*choice, cost_),
+    keyed_.emplace_back(UrgencyOf(*choice, Resource::kStep),
+                        choice->remaining(kv_) + RowsForEncoding(*choice, cost_),
                         static_cast<uint32_t>(keyed_.size()), choice);
   }
   std::ranges::sort(keyed_);

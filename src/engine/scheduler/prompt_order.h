@@ -33,7 +33,9 @@ uint32_t RowsForEncoding(const Choice& choice, const StepCost& cost);
 class PromptOrder {
  public:
   // The references must outlive it.
-  PromptOrder(const KvCache& kv, const StepCost& cost, uint32_t max_batch) : kv_(kv), cost_(cost) { keyed_.reserve(max_batch); }
+  PromptOrder(const KvCache& kv, const StepCost& cost, uint32_t max_batch) : kv_(kv), cost_(cost) {
+    keyed_.reserve(max_batch);
+  }
 
   // REQUIRES: there are prompts, in the order of RanksBefore, and they stay in place during the calls of NoteRows.
   void Sort(std::span<Choice*> prompts);

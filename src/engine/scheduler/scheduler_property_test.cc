@@ -286,7 +286,8 @@ class Harness {
       const BestWish wish = owners[sample.logits_row]->best;
       if (const ListedLogits listed(row, wish); !listed.empty()) {
         const BestLogits best = listed.view();
-        token = sample.sequence->ChooseLargest(TokenId{static_cast<int32_t>(ArgMax(row))}, sample.ahead);
+        token = sample.sequence->ChooseLargest(TokenId{static_cast<int32_t>(ArgMax(row))},
+                                               sample.ahead);
         if (!token.has_value()) {
           sample.sequence->Allow(sample.ahead, &scratch.allowed);
           token = sample.sequence->ChooseAmong(scratch.allowed, best, scratch, sample.ahead);

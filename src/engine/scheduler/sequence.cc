@@ -151,7 +151,8 @@ void Sequence::Allow(std::span<const TokenId> ahead, std::vector<uint64_t>* mask
 }
 
 // As in ForcedToken, no bias forbids the only token that the grammar allows.
-std::optional<TokenId> Sequence::OnlyAllowed(std::span<const uint64_t> mask, std::span<const TokenId> ahead) const {
+std::optional<TokenId> Sequence::OnlyAllowed(std::span<const uint64_t> mask,
+                                             std::span<const TokenId> ahead) const {
   if (options_.sampling.logit_bias.empty()) return std::nullopt;
   const std::optional<TokenId> only = OnlyTokenOf(mask);
   return only.has_value() && !IsBarred(*only, ahead) ? only : std::nullopt;
@@ -164,7 +165,8 @@ TokenId Sequence::ChooseAmong(std::span<const uint64_t> mask, const LogitsRow& l
 }
 
 std::optional<TokenId> Sequence::ChooseAmong(std::span<const uint64_t> mask, const BestLogits& best,
-                              SamplerScratch& scratch, std::span<const TokenId> ahead) const {
+                                             SamplerScratch& scratch,
+                                             std::span<const TokenId> ahead) const {
   if (const std::optional<TokenId> only = OnlyAllowed(mask, ahead)) return only;
   return sampler_.Sample(best, known_.size() + ahead.size(), scratch, Banned(ahead), ahead, mask);
 }

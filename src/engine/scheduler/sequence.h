@@ -67,7 +67,8 @@ class Sequence {
   TokenId ChooseAmong(std::span<const uint64_t> mask, const LogitsRow& logits,
                       SamplerScratch& scratch, std::span<const TokenId> ahead) const;
   // The same token, or nullopt if it needs the whole row.
-  std::optional<TokenId> ChooseAmong(std::span<const uint64_t> mask, const BestLogits& best, SamplerScratch& scratch, std::span<const TokenId> ahead) const;
+  std::optional<TokenId> ChooseAmong(std::span<const uint64_t> mask, const BestLogits& best,
+                                     SamplerScratch& scratch, std::span<const TokenId> ahead) const;
   const Grammar* grammar() const { return options_.grammar.get(); }  // Null: any text.
 
   // The best logits that usually decide the next token. A grammar may forbid many of them.
@@ -82,8 +83,7 @@ class Sequence {
   // Returns the same token as Choose if the budget of thoughts dictates it, or if the largest logit
   // alone decides the choice and its token is allowed; otherwise nullopt.
   // Needs no mask of the grammar.
-  std::optional<TokenId> ChooseLargest(TokenId largest,
-                                       std::span<const TokenId> ahead = {}) const;
+  std::optional<TokenId> ChooseLargest(TokenId largest, std::span<const TokenId> ahead = {}) const;
 
   // The next token if the grammar or the budget of thoughts leaves only one: Choose returns it for
   // any logits. REQUIRES: not finished.
@@ -127,7 +127,8 @@ class Sequence {
     return known_.size() + ahead.size() - prompt_tokens_ >= options_.min_new_tokens;
   }
   // Whether the model's makers or min_new_tokens forbid `token` after `ahead`.
-  std::optional<TokenId> OnlyAllowed(std::span<const uint64_t> mask, std::span<const TokenId> ahead) const;
+  std::optional<TokenId> OnlyAllowed(std::span<const uint64_t> mask,
+                                     std::span<const TokenId> ahead) const;
   bool IsBarred(TokenId token, std::span<const TokenId> ahead) const;
   // The ends before min_new_tokens, and the opener of thoughts once their budget has closed them.
   std::span<const TokenId> Banned(std::span<const TokenId> ahead) const;

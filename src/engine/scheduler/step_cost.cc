@@ -124,7 +124,8 @@ double StepCost::PredictWithoutContext(uint32_t rows) const {
     // No larger step was ever measured. Assume that rows are cheap up to twice the measured number, so
     // that sizes are tried by doubling, or while the device surely waits for its memory. Beyond that,
     // assume the worst: time grows like the rows.
-    const double cheap = std::min<double>(rows, std::max(2 * below.rows, options_.device.macs_per_read() / 4));
+    const double cheap =
+        std::min<double>(rows, std::max(2 * below.rows, options_.device.macs_per_read() / 4));
     return below.us * ShapeOf(cheap) / ShapeOf(below.rows) * rows / cheap;
   }
   const Size& above = sizes_[last];
@@ -133,7 +134,8 @@ double StepCost::PredictWithoutContext(uint32_t rows) const {
 }
 
 double StepCost::PredictGuessing(uint32_t stream_count, uint32_t rows) const {
-  return stream_count == 1 && lone_.is_measured() ? lone_.Predict(rows) : PredictDecode(rows, rows - stream_count);
+  return stream_count == 1 && lone_.is_measured() ? lone_.Predict(rows)
+                                                  : PredictDecode(rows, rows - stream_count);
 }
 
 double StepCost::Work(uint32_t rows, uint32_t depth) const {
@@ -158,7 +160,8 @@ uint32_t StepCost::RowsWithin(double budget_us, uint32_t depth, uint32_t limit) 
 
 double StepCost::OverheadRows(uint32_t stream_count, double streams_work) const {
   // A step with a piece of a prompt reads about all experts.
-  const double experts = options_.device.macs_per_read() * options_.expert_macs / options_.chosen_share;
+  const double experts =
+      options_.device.macs_per_read() * options_.expert_macs / options_.chosen_share;
   const double experts_rows = kLostShare * experts / options_.linear_macs;
   if (!decode_measured_ || !rate_measured_) return kAssumedOverheadRows + experts_rows;
   const double alone = PredictDecode(std::max(stream_count, 1u)) * macs_per_us_;

@@ -114,7 +114,7 @@ class StepPlanner {
   std::vector<Choice*> planned_;
   std::vector<Choice*> stalled_;  // They have found no memory for a row.
   uint32_t planned_forks_ = 0;    // Siblings that Commit will start.
-  uint32_t logits_rows_ = 0;  // Those of the batch so far.
+  uint32_t logits_rows_ = 0;      // Those of the batch so far.
   bool is_longest_step_ = false;  // RowsWithinLongestStep has cut a prompt.
   bool answers_hit_ = false;      // The step gives a cache hit its first token.
   bool is_loading_ = false;       // A store is sending KV, and needs its next requests soon.

@@ -1,6 +1,7 @@
 #include "engine/stores/store_client.h"
 
 #include <algorithm>
+#include <bit>
 #include <set>
 #include <utility>
 
@@ -37,14 +38,20 @@ StoreClient::~StoreClient() {
   }
 }
 
+uint32_t StoreClient::StepBlocks() const {
+  return runner_.profile().copies_aside ? layout_.BlocksFor(runner_.limits().max_rows) : 0;
+}
+
 StoreSetup StoreClient::setup() const {
   StoreSetup setup;
   if (stores_.empty()) return setup;
   for (const BlockStore* store : stores_) {
     const bool takes_tails = store->kind() != BlockStore::Kind::kHost && !store->is_bucket();
     if (takes_tails) setup.tail_stores |= 1u << setup.kinds.size();
+    if (store->lends_memory()) setup.lending_stores |= 1u << setup.kinds.size();
     setup.kinds.push_back(store->kind());
   }
+  setup.step_blocks = StepBlocks();
   setup.max_load_blocks = std::max(1u, buffers_->count() / 2 / layout_.group_count());
   return setup;
 }
@@ -60,7 +67,8 @@ StoreNews& StoreClient::Collect() {
   // leaves a quarter to the others.
   const uint32_t for_loading = buffers_->count() / 2;
   const size_t for_saving = buffers_->count() - for_loading;
-  const size_t max_copies = stores_.size() == 1 ? for_saving : for_saving - for_saving / 4;
+  const bool is_shared = std::ranges::count(stores_, false, &BlockStore::lends_memory) > 1;
+  const size_t max_copies = is_shared ? for_saving - for_saving / 4 : for_saving;
   for (size_t i = 0; i < stores_.size(); ++i) {
     lookups_[i].Poll(&news_.replies[i]);
     AnswerSearches(i, news_.replies[i].found);
@@ -109,11 +117,26 @@ void StoreClient::CarryOut(StoreCommands& commands) {
   for (const uint64_t ticket : commands.stopped) {
     std::erase_if(loads_, [ticket](const auto& each) { return each.load.ticket == ticket; });
   }
-  for (StoreCommands::Load& load : commands.loads) loads_.push_back(std::move(load));
+  for (StoreCommands::Load& next : commands.loads) {
+    if (!stores_[next.store]->lends_memory()) {
+      loads_.push_back(std::move(next));
+      continue;
+    }
+    for (const auto& [name, group] : next.blocks)
+      next.load.blocks.push_back({name, group, BlockBuffer({}, nullptr)});
+    lookups_[next.store].Load(std::move(next.load), next.own_root);
+  }
   StartLoads();
 }
 
 void StoreClient::CopyOut(const StoreCommands::CopyOut& copy) {
+  if (const size_t first = std::countr_zero(copy.stores); stores_[first]->lends_memory()) {
+    BlockBuffer lent = stores_[first]->Lend(copy.key.group).value_or(BlockBuffer({}, nullptr));
+    copies_[first].kept.emplace(copy.key, Copy{lent.Share(), nullptr});
+    if (lent.bytes().empty()) return;
+    runner_.ReadKv(copy.key.group, copy.from, KvBytes(lent, copy.key.group));
+    return in_transfer_.push_back({std::move(lent)});
+  }
   std::optional<BlockBuffer> taken = buffers_->Take();
   KV_CHECK(taken.has_value());  // Only this thread takes buffers.
   const auto owner = std::make_shared<const BlockBuffer>(*std::move(taken));
@@ -143,12 +166,15 @@ void StoreClient::Offer(const StoreCommands::Offer& offer) {
                                 .index = offer.index,
                                 .group = offer.group,
                                 .used_at = offer.used_at,
-                                .buffer = BlockBuffer(owner->bytes(), owner),
+                                .buffer = stores_[offer.store]->lends_memory()
+                                              ? owner->Share()
+                                              : BlockBuffer(owner->bytes(), owner),
                                 .repair = offer.repair,
                                 .holders = offer.holders,
                                 .sealing = std::move(copy.mapped().sealing),
                                 .receipt = receipt,
-                                .member = offer.member}});
+                                .member = offer.member},
+                     owner});
 }
 
 void StoreClient::Flush() {
@@ -194,7 +220,8 @@ bool StoreClient::FitsWindow(size_t store) const {
     ++count;
     bytes += load.bytes;
   }
-  return count < 2 || bytes < kLoadingBytes;
+  // A GPU takes a step's blocks in each plan, so as many must have come by then.
+  return count < 2 || bytes < std::max(kLoadingBytes, StepBlocks() * layout_.block_bytes());
 }
 
 // Many runs must be in flight to keep all nodes of a sharded store at work. But a prompt holds only

@@ -108,8 +108,11 @@ class StoreClient {
     uint64_t after_copies = 0;  // It waits until so many copies have ended, among them its own.
     BlockStore* store = nullptr;
     StoreOffer offer;
+    std::shared_ptr<const void>
+        owner;  // A store that lends keeps the buffer, so its offer ends with this.
   };
 
+  uint32_t StepBlocks() const;  // As in StoreSetup.
   void AnswerSearches(size_t store, std::span<const StoreReplies::Found> replies);
   void CopyOut(const StoreCommands::CopyOut& copy);
   void Offer(const StoreCommands::Offer& offer);

@@ -37,6 +37,11 @@ struct StoreSetup {
   std::vector<BlockStore::Kind> kinds;    // [store]
   uint32_t max_load_blocks = kRunBlocks;  // A larger load might never get all its buffers.
   uint32_t tail_stores = 0;               // One bit for each that keeps tails (kv/tails.h).
+  uint32_t lending_stores =
+      0;  // One bit for each that needs no buffers (BlockStore::lends_memory).
+  // For a GPU: the blocks that a step may fill. It loads as many beside a step, and the host's memory gets
+  // those of a few steps before their eviction. 0: a CPU.
+  uint32_t step_blocks = 0;
 };
 
 // Carried out in the order of the members. Each `root` is the one in memory. Behind a named prompt, the

@@ -35,6 +35,7 @@ StoreLoader::StoreLoader(const StoreSetup& setup, TimeUs extra_wait_us, KvCache&
       block_tokens_(kv.layout().block_tokens),
       max_load_blocks_(setup.max_load_blocks),
       tail_stores_(setup.tail_stores),
+      step_bytes_(setup.step_blocks * kv.layout().block_bytes()),
       prices_(setup.kinds, extra_wait_us, kv.layout(), cost),
       asker_(prices_, commands) {}
 
@@ -52,6 +53,7 @@ bool StoreLoader::busy() const {
 
 StoreLoader::Outlook StoreLoader::OutlookAt(TimeUs now, bool with_flex) const {
   Outlook outlook;
+  if (step_bytes_ > 0) return outlook;  // A GPU's steps are short, and its copies run beside them.
   for (const std::unique_ptr<Restore>& restore : restores_) {
     if (!restore->waits() || restore->choice.state() != ChoiceState::kLoading) continue;
     if (restore->choice.request->want.flex && !with_flex) continue;
@@ -267,7 +269,8 @@ void StoreLoader::Advance(StoreNews& news, bool requests_run, TimeUs now) {
     TakeReplies(store, news.replies[store], now);
   requests_run_ = requests_run;
   awaits_slow_member_ = news.awaits_slow_member;
-  uint64_t byte_budget = requests_run ? kInsertedBytesATurn : kInsertedBytesAnIdleTurn;
+  uint64_t byte_budget =
+      std::max(step_bytes_, requests_run ? kInsertedBytesATurn : kInsertedBytesAnIdleTurn);
   for (const std::unique_ptr<Restore>& restore : restores_) {
     if (restore->load == nullptr) continue;
     const std::optional<StoreSkip> ending = restore->load->Insert(&byte_budget, now);

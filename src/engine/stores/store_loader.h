@@ -131,6 +131,7 @@ class StoreLoader {
   const uint32_t block_tokens_;
   const uint32_t max_load_blocks_;
   const uint32_t tail_stores_;
+  const uint64_t step_bytes_;  // Those of StoreSetup::step_blocks.
   StorePrices prices_;
   StoreAsker asker_;
   std::vector<std::unique_ptr<Restore>> restores_;  // In the order of Begin.

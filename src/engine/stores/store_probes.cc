@@ -31,6 +31,7 @@ bool StoreProbes::saving() const {
 }
 
 void StoreProbes::AskForEarlierBlocks(Choice& choice, TimeUs now) {
+  saver_.FeedHost(choice);
   Probe& probe = ProbeOf(choice);
   const bool is_fresh = probe.answered_at >= 0 && now < probe.answered_at + kProbePauseUs;
   if (probe.unanswered != 0 || is_fresh) return;

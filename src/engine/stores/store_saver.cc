@@ -17,6 +17,10 @@ constexpr size_t kMaxRecentRequests = 1024;  // SaveAgain reaches back so far.
 // copies of its blocks occupy buffers.
 constexpr TimeUs kMaxAnswerUs = 2'500'000;
 
+// A block is copied one plan after it is listed. A step and a load may each fill a step's blocks in a plan,
+// and a plan should not have to wait for the copy.
+constexpr uint32_t kLeadSteps = 8;
+
 bool IsPrewarming(const GenerateRequest& want) {
   return want.output == Output::kCache && !want.background;
 }
@@ -35,31 +39,26 @@ uint32_t CountMarkedBlocks(const Choice& choice, uint32_t block_tokens) {
   return count;
 }
 
-// The reply to prewarming says that the stores have the KV. Another server may have cleared it
-// since a store last listed its contents, so these lookups must not rely on an older listing.
-void AskAfreshIfPrewarming(const ActiveRequest& request, StoreCommands& commands) {
-  if (!IsPrewarming(request.want)) return;
-  for (auto& [store, find, own] : commands.finds) {
-    if (find.root != request.want.root) continue;
-    find.fresh_since = std::max(find.fresh_since, request.submitted_at);
-  }
-}
-
 }  // namespace
 
-StoreSaver::StoreSaver(const StoreSetup& setup, const KvCache& kv, const StepCost& cost,
+StoreSaver::StoreSaver(const StoreSetup& setup, KvCache& kv, const StepCost& cost,
                        StoreCommands& commands)
     : kv_(kv),
       commands_(commands),
       stores_(setup.kinds.size()),
       tail_stores_(setup.tail_stores),
+      lending_stores_(setup.lending_stores),
+      lead_blocks_(kLeadSteps * std::max(setup.step_blocks, 1U)),
       due_states_(kv, cost) {
-  for (size_t i = 0; i < stores_.size(); ++i) stores_[i].kind = setup.kinds[i];
+  for (size_t i = 0; i < stores_.size(); ++i) {
+    stores_[i].kind = setup.kinds[i];
+    if (setup.kinds[i] == BlockStore::Kind::kHost) host_stores_ |= 1U << i;
+  }
 }
 
 bool StoreSaver::saving() const {
   return std::any_of(stores_.begin(), stores_.end(), [](const Store& store) {
-    return !store.questions.empty() || !store.lacking.empty();
+    return !store.questions.empty() || !store.promised.empty() || !store.lacking.empty();
   });
 }
 
@@ -166,17 +165,38 @@ void StoreSaver::ListSkipped(Choice& choice) {
 
 // Listing.
 
+// A request that only caches its prompt promises that the stores get it, so it goes before the blocks of chats.
+// And another server may have cleared the prompt since a store last listed its contents, so the lookups of a
+// client's prewarming must not rely on an older listing.
+void StoreSaver::Favour(const ActiveRequest& request) {
+  const GenerateRequest& want = request.want;
+  if (want.output != Output::kCache && !want.ends_when_saved) return;
+  for (Store& store : stores_) {
+    for (Question& question : store.questions) {
+      question.is_promised |= !question.blocks.empty() &&
+                              question.blocks.front().offer.root == want.root &&
+                              question.deadline == kNever;
+    }
+  }
+  if (!IsPrewarming(want)) return;
+  for (auto& [store, find, own] : commands_.finds) {
+    if (find.root == want.root) find.fresh_since = std::max(find.fresh_since, request.submitted_at);
+  }
+}
+
 // REQUIRES: names_ are those of the choice's full blocks, and it has one.
 StoreSaver::Recent StoreSaver::UseOf(const Choice& choice) const {
   const GenerateRequest& want = choice.request->want;
   const OwnBlocks own = OwnBlocks::Of(want.marks, kv_.layout().block_tokens);
   // A member's note would let its clear erase the named prompt.
   const std::optional<BlockHash> member = own.root.has_value() ? std::nullopt : want.member_root;
-  return {want.root, names_.back(), choice.started_at, kv_.window_ends(choice.kv), own, member};
+  return {want.root, names_.back(), choice.started_at, kv_.window_ends(choice.kv),
+          own,       member,        choice.feeds_host};
 }
 
 void StoreSaver::Start(Choice& choice, TimeUs now) {
   choice.listed_blocks = choice.skipped_stores = 0;
+  choice.feeds_host = false;
   choice.marked_blocks = CountMarkedBlocks(choice, kv_.layout().block_tokens);
   choice.shared_blocks = std::max(choice.marked_blocks, choice.first_computed);
   choice.started_at = now;
@@ -185,7 +205,7 @@ void StoreSaver::Start(Choice& choice, TimeUs now) {
   List(choice, /*computed=*/false);
   due_states_.Start(choice);
   ListDueStates(&choice);
-  AskAfreshIfPrewarming(*choice.request, commands_);
+  Favour(*choice.request);
 }
 
 void StoreSaver::Fork(const Choice& stem, Choice& sibling) {
@@ -199,10 +219,11 @@ void StoreSaver::Fork(const Choice& stem, Choice& sibling) {
 
 void StoreSaver::Continue(Choice& choice) {
   if (stores_.empty()) return;
+  if (kv_.available_blocks(0) < lead_blocks_) FeedHost(choice);
   List(choice, /*computed=*/true);
   due_states_.Continue(choice);
   ListDueStates(&choice);
-  AskAfreshIfPrewarming(*choice.request, commands_);
+  Favour(*choice.request);
 }
 
 void StoreSaver::Repair(Choice& choice) {
@@ -210,7 +231,28 @@ void StoreSaver::Repair(Choice& choice) {
   List(choice, /*computed=*/false);
 }
 
+void StoreSaver::FeedHost(Choice& choice) {
+  if (host_stores_ == 0 || std::exchange(choice.feeds_host, true)) return;
+  if (choice.listed_blocks == 0 || !choice.request->want.may_save()) return;
+  kv_.BlockNames(choice.kv, &names_);
+  names_.resize(choice.listed_blocks);
+  ListBlocks(UseOf(choice), 0, /*repair=*/true, host_stores_);
+}
+
+void StoreSaver::ListNearEviction() {
+  if (host_stores_ == 0) return;
+  for (const EvictableBranch& branch : kv_.TakeNearEviction(lead_blocks_)) {
+    names_ = kv_.listing().Names(branch.root, branch.last);
+    const OwnBlocks own = branch.member.has_value()
+                              ? OwnBlocks::Of({&*branch.member, 1}, kv_.layout().block_tokens)
+                              : OwnBlocks();
+    ListBlocks({.root = branch.root, .used_at = now_, .own = own, .feeds_host = true}, branch.first,
+               /*repair=*/true, host_stores_);
+  }
+}
+
 void StoreSaver::SaveBorder(Choice& choice) {
+  FeedHost(choice);
   ListSkipped(choice);
   const KvLayout& layout = kv_.layout();
   kv_.BlockNames(choice.kv, &names_);
@@ -237,10 +279,11 @@ void StoreSaver::Stop(Choice& choice, bool preempted) {
   // A preempted choice needs its KV back. The other requests promise their clients that it is
   // saved.
   const bool saves_all = preempted || IsPrewarming(want) || want.ends_when_saved;
+  if (preempted) FeedHost(choice);
   if (saves_all) ListSkipped(choice);
   due_states_.Stop(choice, saves_all);
   ListDueStates(&choice);
-  AskAfreshIfPrewarming(*choice.request, commands_);
+  Favour(*choice.request);
   kv_.BlockNames(choice.kv, &names_);
   if (!preempted) ListTail(choice);
   if (choice.listed_blocks == 0) return;
@@ -261,6 +304,7 @@ void StoreSaver::Stop(Choice& choice, bool preempted) {
   // A store counts a lookup as a use of all its blocks. This one wants no answer. It only keeps the
   // store from evicting a prefix's first blocks before the later ones, which are useless alone.
   for (size_t store = 0; store < stores_.size(); ++store) {
+    if ((host_stores_ >> store & 1) != 0 && !choice.feeds_host) continue;
     commands_.finds.push_back(
         {store, {/*ticket=*/0, use.root, names_, kv_.layout().group_count()}, use.own});
   }
@@ -297,6 +341,7 @@ void StoreSaver::List(Choice& choice, bool computed) {
 }
 
 void StoreSaver::SaveAgain(uint32_t stores) {
+  stores |= std::exchange(overflowed_stores_, 0);
   std::unordered_set<BlockHash, HashOfName> listed;
   for (auto recent = recent_.rbegin(); stores != 0 && recent != recent_.rend(); ++recent) {
     names_ = kv_.listing().Names(recent->root, recent->last_block);
@@ -323,6 +368,8 @@ void StoreSaver::SaveAgain(uint32_t stores) {
 void StoreSaver::ListBlocks(const Recent& use, uint32_t first, bool repair, uint32_t stores) {
   const KvLayout& layout = kv_.layout();
   const BlockHash& root = use.root;
+  const uint32_t stores_of_first_group = use.feeds_host ? stores : stores & ~host_stores_;
+  if (layout.group_count() == 1) stores = stores_of_first_group;
   // A lookup begins at the start of a run, because that name tells a sharded store which nodes to
   // ask.
   const uint32_t begin = first / kRunBlocks * kRunBlocks;
@@ -344,7 +391,7 @@ void StoreSaver::ListBlocks(const Recent& use, uint32_t first, bool repair, uint
     for (uint32_t group = 0; place.has_value() && group < layout.group_count(); ++group) {
       if (place->blocks[group] == kNoBlock || !use.ends.Saves(layout, group, i)) continue;
       for (size_t store = 0; store < stores_.size(); ++store) {
-        if ((stores >> store & 1) == 0) continue;
+        if (((group == 0 ? stores_of_first_group : stores) >> store & 1) == 0) continue;
         const bool is_new = stores_[store].under_way.insert({names_[i], group}).second;
         if (!is_new) continue;
         stores_[store].questions.back().blocks.push_back(
@@ -491,6 +538,7 @@ void StoreSaver::DropRoot(const BlockHash& root) {
     std::erase_if(blocks, has_root);
   };
   for (Store& store : stores_) {
+    drop_from(store.promised);
     drop_from(store.lacking);
     for (Question& question : store.questions) drop_from(question.blocks);
   }
@@ -511,6 +559,7 @@ void StoreSaver::Advance(const StoreNews& news, TimeUs now) {
     TakeAnswers(i, news, now);
   }
   due_states_.AdvanceTo(now);
+  ListNearEviction();
   ListDueStates();
   for (Store& store : stores_) {
     for (Question& question : store.questions) {
@@ -520,7 +569,10 @@ void StoreSaver::Advance(const StoreNews& news, TimeUs now) {
       CopyNewBlocks(question);
     }
   }
-  for (size_t i = 0; i < stores_.size(); ++i) OfferLacking(i);
+  for (Store& store : stores_) {
+    OfferLacking(store.promised);
+    OfferLacking(store.lacking);
+  }
   const KvLayout& layout = kv_.layout();
   for (const StoreCommands::Offer& offer : commands_.offers) {
     if (offer.group == layout.state_group()) saved_state_bytes_ += layout.block_bytes(offer.group);
@@ -596,17 +648,19 @@ void StoreSaver::TakeAnswer(size_t store, Question& question, const StoreReplies
     }
     if (block.copied) {
       commands_.offers.push_back(offer);
+    } else if (question.is_promised) {
+      stores_[store].promised.push_back(block);
     } else if (stores_[store].lacking.size() < kMaxLacking) {
       stores_[store].lacking.push_back(block);
     } else {
+      overflowed_stores_ |= 1U << store;
       Lose(block);
     }
   }
 }
 
 // Copies and offers the blocks that the store lacks, in their order, until there is no more room.
-void StoreSaver::OfferLacking(size_t store) {
-  std::deque<Listed>& lacking = stores_[store].lacking;
+void StoreSaver::OfferLacking(std::deque<Listed>& lacking) {
   while (!lacking.empty()) {
     Listed& block = lacking.front();
     const BlockId from = PlaceOf(block);
@@ -638,17 +692,19 @@ BlockId StoreSaver::PlaceOf(const Listed& block) const {
 bool StoreSaver::Copy(Listed& block, BlockId from) {
   const StoreCommands::Offer& offer = block.offer;
   Store& store = stores_[offer.store];
-  if (store.room == 0) return false;
   const CopyKey key = {offer.name, offer.group};
-  // Stores share one copy of a block. The host's memory needs its own, because it keeps blocks as
-  // they are, while sealing may encrypt the shared buffer.
-  const bool shares = store.kind != BlockStore::Kind::kHost;
-  if (const auto copy = copies_.find(key); shares && copy != copies_.end()) {
+  if ((lending_stores_ >> offer.store & 1) != 0) {
+    commands_.copies_out.push_back({key, from, 1u << offer.store});
+    return block.copied = true;
+  }
+  if (store.room == 0) return false;
+  // The other stores share one copy of a block.
+  if (const auto copy = copies_.find(key); copy != copies_.end()) {
     commands_.copies_out[copy->second].stores |= 1u << offer.store;
   } else {
     if (free_buffers_ == 0) return false;
     --free_buffers_;
-    if (shares) copies_.emplace(key, commands_.copies_out.size());
+    copies_.emplace(key, commands_.copies_out.size());
     commands_.copies_out.push_back(
         {key, from, 1u << offer.store, static_cast<uint32_t>(block.tail.size())});
   }

@@ -9,6 +9,9 @@
 // A store has room for a limited number of copies. Blocks beyond that wait in the cache, and are
 // counted as lost if they are evicted first. So nothing waits for a store.
 //
+// The host's memory extends a GPU's, so it gets blocks of group 0 only when they near their eviction, or
+// their choice may have to give way. Windows and states have small pools, and go there at once.
+//
 // A request also lists one tail (kv/tails.h) when it ends: its prompt's, or else its answer's.
 //
 // Blocks of sliding windows are listed only where a hit is likely to end (kv/window_ends.h).
@@ -50,8 +53,7 @@ namespace kvasir {
 class StoreSaver {
  public:
   // The references must outlive it. Its commands are appended to `commands`.
-  StoreSaver(const StoreSetup& setup, const KvCache& kv, const StepCost& cost,
-             StoreCommands& commands);
+  StoreSaver(const StoreSetup& setup, KvCache& kv, const StepCost& cost, StoreCommands& commands);
 
   // A choice has started to run: lists the cached blocks that it uses.
   void Start(Choice& choice, TimeUs now);
@@ -63,6 +65,8 @@ class StoreSaver {
   void Stop(Choice& choice, bool preempted);
   // Lists all blocks of an open choice once more, because the stores lack some.
   void Repair(Choice& choice);
+  // An open choice may have to give way, so the host's memory gets its blocks from now on.
+  void FeedHost(Choice& choice);
   // Lists the windows and the state that an open choice needs to go on from its last block border.
   void SaveBorder(Choice& choice);
   // The server is about to stop: lists the checkpoints that were withheld, and withholds no more.
@@ -70,7 +74,7 @@ class StoreSaver {
   // Memory is short: for a while, no state for a chat's next turn is withheld.
   void Hurry() { due_states_.Hurry(); }
   // Lists the cached blocks and states of recent requests once more, the newest first. `stores` has a
-  // bit for each store that may have missed or lost them.
+  // bit for each store that may have missed or lost them. Those that could not keep up get them too.
   void SaveAgain(uint32_t stores);
 
   // Takes the stores' answers, and copies and offers what `news` has room for. Call it before
@@ -114,12 +118,14 @@ class StoreSaver {
     std::vector<Listed> blocks;
     std::optional<StoreCommands::Find> to_repeat;  // Empty once RepeatQuestions has sent it.
     std::optional<StoreReplies::Found> answer = {};
+    bool is_promised = false;
   };
   struct Store {
     BlockStore::Kind kind{};
     std::deque<Question> questions;
-    std::deque<Listed> lacking;  // The store lacks them, and they wait for a buffer.
-    // The blocks of `questions` and `lacking`, and those that the store is still writing. A lookup
+    // The store lacks these, and they wait for a buffer. The promised ones go first, however many they are.
+    std::deque<Listed> promised, lacking;
+    // The blocks of those three, and those that the store is still writing. A lookup
     // would report them missing, so they are not listed a second time.
     std::unordered_set<CopyKey, HashOfCopyKey> under_way;
     uint32_t room = 0;                    // So many more copies may be made for it in this plan.
@@ -129,11 +135,12 @@ class StoreSaver {
   // The end of what a recent request has used.
   struct Recent {
     BlockHash root;
-    BlockHash last_block;
+    BlockHash last_block = {};
     TimeUs used_at = 0;
-    WindowEnds ends;
+    WindowEnds ends = {};
     OwnBlocks own;
-    std::optional<BlockHash> member;  // As in StoreOffer.
+    std::optional<BlockHash> member = {};  // As in StoreOffer.
+    bool feeds_host = false;
   };
   // The latest failure to save under one root, for each kind of store.
   struct Failures {
@@ -142,6 +149,7 @@ class StoreSaver {
   };
   static constexpr uint32_t kAllStores = UINT32_MAX;
 
+  void Favour(const ActiveRequest& request);
   Recent UseOf(const Choice& choice) const;
   uint64_t QueuedBytes(const Store& store) const;
   uint32_t CountExemptBlocks(const Choice& choice, size_t store) const;
@@ -149,6 +157,7 @@ class StoreSaver {
   void ListSkipped(Choice& choice);
   void List(Choice& choice, bool computed);
   void ListBlocks(const Recent& use, uint32_t first, bool repair, uint32_t stores);
+  void ListNearEviction();
   void ListTail(Choice& choice);
   void ListDueStates(Choice* choice = nullptr);
   void ListStates(const DueStates::Prefix& prefix, uint32_t stores);
@@ -159,17 +168,20 @@ class StoreSaver {
   void TakeAnswer(size_t store, Question& question, const StoreReplies::Found& found);
   bool EndsState(const Question& question) const;
   void TakeAnswers(size_t store, const StoreNews& news, TimeUs now);
-  void OfferLacking(size_t store);
+  void OfferLacking(std::deque<Listed>& lacking);
   BlockId PlaceOf(const Listed& block) const;
   bool Copy(Listed& block, BlockId from);
   void Forget(const Listed& block);
   void Lose(const Listed& block);
   void NoteFailure(size_t store, const BlockHash& root, SaveFailure why);
 
-  const KvCache& kv_;
+  KvCache& kv_;
   StoreCommands& commands_;
   std::vector<Store> stores_;
-  const uint32_t tail_stores_;
+  const uint32_t tail_stores_, lending_stores_;
+  const uint32_t lead_blocks_;  // The host gets blocks so many allocations before their eviction.
+  uint32_t host_stores_ = 0;
+  uint32_t overflowed_stores_ = 0;  // They have lost blocks that may still be cached.
   DueStates due_states_;
   std::deque<Recent> recent_;                                  // The oldest first.
   TimeUs now_ = 0;                                             // As of the last plan.

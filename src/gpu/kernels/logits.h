@@ -54,7 +54,9 @@ __device__ inline void FinishLogits(const LogitsParams& p) {
   largest = MaxOfLanes<16>(largest);
   const LogitsWish wish = p.wishes[blockIdx.x];
   const float sum = wish.wants_sums != 0 ? SumOfExponentials(logits, largest, 1) : 0;
-  const float tempered = wish.inverse_temperature != 0 ? SumOfExponentials(logits, largest, wish.inverse_temperature) : 0;
+  const float tempered = wish.inverse_temperature != 0
+                             ? SumOfExponentials(logits, largest, wish.inverse_temperature)
+                             : 0;
   if (Lane() != 0) return;
   float* const summary = p.summaries + size_t{blockIdx.x} * 3 * blocks + block;
   summary[0] = largest;
@@ -67,7 +69,9 @@ __device__ inline void FinishLogits(const LogitsParams& p) {
 class BestLister {
  public:
   __device__ explicit BestLister(const ListParams& p)
-      : p_(p), blocks_(p.from.blocks()), maxima_(p.from.summaries + size_t{blockIdx.x} * 3 * blocks_) {}
+      : p_(p),
+        blocks_(p.from.blocks()),
+        maxima_(p.from.summaries + size_t{blockIdx.x} * 3 * blocks_) {}
 
   __device__ void List(LogitsWish wish) {
     float largest = -kInfinity;
@@ -149,17 +153,20 @@ class BestLister {
     const uint32_t count = shared().count;
     for (uint32_t i = threadIdx.x; i < count; i += blockDim.x) {
       uint32_t place = 0;
-      for (uint32_t other = 0; other < count; ++other) place += shared().ids[other] < shared().ids[i] ? 1 : 0;
+      for (uint32_t other = 0; other < count; ++other)
+        place += shared().ids[other] < shared().ids[i] ? 1 : 0;
       listed.ids[place] = shared().ids[i];
       listed.values[place] = shared().values[i];
     }
     if (wish.wants_sums != 0) {
-      for (uint32_t i = threadIdx.x; i < 2 * blocks_; i += blockDim.x) p_.summaries[size_t{blockIdx.x} * 2 * blocks_ + i] = maxima_[i];
+      for (uint32_t i = threadIdx.x; i < 2 * blocks_; i += blockDim.x)
+        p_.summaries[size_t{blockIdx.x} * 2 * blocks_ + i] = maxima_[i];
     }
     if (Warp() != kRowWarps - 1) return;
     float mass = 0;
     for (uint32_t i = Lane(); i < blocks_ && wish.inverse_temperature != 0; i += 32) {
-      mass = mass + maxima_[2 * blocks_ + i] * math::Exp((maxima_[i] - largest_) * wish.inverse_temperature);
+      mass = mass + maxima_[2 * blocks_ + i] *
+                        math::Exp((maxima_[i] - largest_) * wish.inverse_temperature);
     }
     mass = SumOfLanes<16>(mass);
     if (Lane() != 0) return;

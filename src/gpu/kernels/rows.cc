@@ -1,7 +1,7 @@
 // The kernels that work row by row: norms, activations and logits. Their arithmetic is that of
 // kernels/rows/row_ops.inl.
-#include "gpu/kernels/logits.h"
 #include "gpu/kernels/activations.h"
+#include "gpu/kernels/logits.h"
 
 namespace kvasir::gpu {
 namespace {

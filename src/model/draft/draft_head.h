@@ -66,7 +66,9 @@ class DraftHead : public ModelRunner {
   size_t UnfinishedKvCopies() override { return model_.runner.UnfinishedKvCopies(); }
   std::span<const float> logits(uint32_t row) const override { return model_.runner.logits(row); }
   LogitsRow logits_row(uint32_t row) const override { return model_.runner.logits_row(row); }
-  std::optional<BestLogits> best_logits(uint32_t row) const override { return model_.runner.best_logits(row); }
+  std::optional<BestLogits> best_logits(uint32_t row) const override {
+    return model_.runner.best_logits(row);
+  }
   void FetchLogits(std::span<const uint32_t> rows) override { model_.runner.FetchLogits(rows); }
   std::span<const float> hidden(uint32_t row) const override { return model_.runner.hidden(row); }
 

@@ -26,8 +26,11 @@ void GpuHead::LayOut(ScratchLayout& layout) {
   const size_t rows = step_.limits().max_logits_rows;
   const uint32_t stride = weights_.head().panel_count() * kPanelRows;
   logits_ = {layout.Take<float>(rows * stride),
-             layout.Take<float>(rows * 3 * LogitsBlocks(config_.vocab_size)), nullptr, config_.vocab_size,
-             stride, static_cast<float>(config_.logit_cap)};
+             layout.Take<float>(rows * 3 * LogitsBlocks(config_.vocab_size)),
+             nullptr,
+             config_.vocab_size,
+             stride,
+             static_cast<float>(config_.logit_cap)};
   hidden_ = layout.Take<float>(rows * config_.d_model);
 }
 
@@ -35,7 +38,8 @@ Status GpuHead::Allocate() {
   const size_t rows = step_.limits().max_logits_rows;
   KV_ASSIGN_OR_RETURN(host_logits_,
                       device_.AllocateOnHost(rows * config_.vocab_size * sizeof(float)));
-  KV_ASSIGN_OR_RETURN(host_summaries_, device_.AllocateOnHost(rows * 2 * logits_.blocks() * sizeof(float)));
+  KV_ASSIGN_OR_RETURN(host_summaries_,
+                      device_.AllocateOnHost(rows * 2 * logits_.blocks() * sizeof(float)));
   KV_ASSIGN_OR_RETURN(host_listed_, device_.AllocateOnHost(rows * sizeof(gpu::ListedRow)));
   KV_ASSIGN_OR_RETURN(host_hidden_, device_.AllocateOnHost(rows * config_.d_model * sizeof(float)));
   held_.reserve(rows);
@@ -52,9 +56,12 @@ void GpuHead::Plan(const Batch& batch, uint32_t rows) {
     for (uint32_t i = sequence.logits_begin; i < sequence.tokens.size(); ++i) {
       if (!sequence.hidden_only) {
         listed(static_cast<uint32_t>(held_.size())).count = 0;
-        wishes[held_.size()] = {count, count > 0 && temperature > 0 ? 1 / temperature : 0, sequence.wants_log_sums ? 1U : 0U};
+        wishes[held_.size()] = {count, count > 0 && temperature > 0 ? 1 / temperature : 0,
+                                sequence.wants_log_sums ? 1U : 0U};
       }
-      held_.push_back(sequence.hidden_only ? Held::kHidden : count > 0 ? Held::kBest : Held::kWhole);
+      held_.push_back(sequence.hidden_only ? Held::kHidden
+                      : count > 0          ? Held::kBest
+                                           : Held::kWhole);
     }
   }
 }
@@ -69,9 +76,11 @@ void GpuHead::Launch(GpuStream& stream) const {
   const uint32_t rows = stream.rows;
   gpu::LogitsParams logits = logits_;
   logits.wishes = step_.input().device(wishes_);
-  device_.Launch(finish_, {rows, gpu::DivideUp(logits.blocks(), gpu::kRowWarps), gpu::kRowWarps, 0}, logits);
-  device_.Launch(list_best_, {rows, 1, gpu::kRowWarps, gpu::ListParams::kSharedBytes},
-                 {logits, reinterpret_cast<gpu::ListedRow*>(host_listed_.data()), FloatsOf(host_summaries_)});
+  device_.Launch(finish_, {rows, gpu::DivideUp(logits.blocks(), gpu::kRowWarps), gpu::kRowWarps, 0},
+                 logits);
+  device_.Launch(
+      list_best_, {rows, 1, gpu::kRowWarps, gpu::ListParams::kSharedBytes},
+      {logits, reinterpret_cast<gpu::ListedRow*>(host_listed_.data()), FloatsOf(host_summaries_)});
 }
 
 void GpuHead::ReportAllRows(const Batch& batch, GpuStream& stream) const {
@@ -139,7 +148,9 @@ gpu::ListedRow& GpuHead::listed(uint32_t row) const {
 LogitsRow GpuHead::SummaryOf(uint32_t row) const {
   const size_t blocks = logits_.blocks();
   const float* const maxima = FloatsOf(host_summaries_) + row * 2 * blocks;
-  return {{}, {maxima, blocks}, {maxima + blocks, step_.input().host(wishes_)[row].wants_sums != 0 ? blocks : 0}};
+  return {{},
+          {maxima, blocks},
+          {maxima + blocks, step_.input().host(wishes_)[row].wants_sums != 0 ? blocks : 0}};
 }
 
 std::span<const float> GpuHead::logits(uint32_t row) const {
@@ -157,7 +168,11 @@ std::optional<BestLogits> GpuHead::best_logits(uint32_t row) const {
   if (held_.at(row) != Held::kBest) return std::nullopt;
   const gpu::ListedRow& best = listed(row);
   const LogitsRow summary = SummaryOf(row);
-  return BestLogits{{best.ids, best.count}, {best.values, best.count}, best.mass, summary.maxima.first(summary.sums.size()), summary.sums};
+  return BestLogits{{best.ids, best.count},
+                    {best.values, best.count},
+                    best.mass,
+                    summary.maxima.first(summary.sums.size()),
+                    summary.sums};
 }
 
 std::span<const float> GpuHead::hidden(uint32_t row) const {

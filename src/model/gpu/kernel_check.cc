@@ -89,18 +89,21 @@ class Excerpt {
   // Each of the following steps attends to repetitions of those two blocks. It begins with that
   // state, and first applies the record that Fill has left behind it.
   Status CheckLogits() {
-    Run(kFar + 1, 1, FarBlocks(), {kFar, BlockId{0}, {}},
-        [](BatchSequence& sequence) {
-          sequence.best = {kMaxBestLogits, kTemperature};
-          sequence.wants_log_sums = true;
-        });
+    Run(kFar + 1, 1, FarBlocks(), {kFar, BlockId{0}, {}}, [](BatchSequence& sequence) {
+      sequence.best = {kMaxBestLogits, kTemperature};
+      sequence.wants_log_sums = true;
+    });
     if (gpu_->has_failed()) return OkStatus();  // The caller asks the device.
     const LogitsRow expected = cpu_->logits_row(0);
     // The kernel lists nothing if too many logits are nearly equal.
     const std::optional<BestLogits> best = gpu_->best_logits(0);
     const float largest = expected.values[ArgMax(expected)];
-    const bool is_list_right = best.has_value() ? AreBestOf(expected, *best, kTemperature)
-        : !std::isfinite(largest) || std::ranges::count_if(expected.values, [&](float x) { return x > largest - 0.01F; }) > kMaxBestLogits;
+    const bool is_list_right =
+        best.has_value()
+            ? AreBestOf(expected, *best, kTemperature)
+            : !std::isfinite(largest) || std::ranges::count_if(expected.values, [&](float x) {
+                                           return x > largest - 0.01F;
+                                         }) > kMaxBestLogits;
     const uint32_t row = 0;
     gpu_->FetchLogits({&row, 1});
     const auto [values, maxima, sums] = gpu_->logits_row(0);
@@ -187,9 +190,12 @@ bool AreBestOf(const LogitsRow& row, const BestLogits& best, float temperature) 
     ids.push_back(id);
     values.push_back(row.values[id]);
   }
-  const bool has_mass = std::isnan(mass) ? std::isnan(best.mass) : std::abs(best.mass - mass) <= BestLogits::kMassError / 4 * mass;
+  const bool has_mass = std::isnan(mass)
+                            ? std::isnan(best.mass)
+                            : std::abs(best.mass - mass) <= BestLogits::kMassError / 4 * mass;
   return std::ranges::equal(ids, best.ids) && gpu::AreSame(values, best.values) && has_mass &&
-         (best.sums.empty() || (gpu::AreSame(best.maxima, row.maxima) && gpu::AreSame(best.sums, row.sums)));
+         (best.sums.empty() ||
+          (gpu::AreSame(best.maxima, row.maxima) && gpu::AreSame(best.sums, row.sums)));
 }
 
 Status CheckGpuKernels(const GpuModel& model, KvTypes kv_types, uint32_t max_rows, WorkerTeam& team,

@@ -9,7 +9,8 @@ namespace kvasir {
 
 // A step launches some hundred kernels.
 inline DeviceProfile ProfileOf(const gpu::Card& card) {
-  return {card.bytes_per_us, card.macs_per_us, /*launch_us=*/1'000, /*usual_bytes=*/8e9};
+  return {card.bytes_per_us, card.macs_per_us, /*launch_us=*/1'000, /*usual_bytes=*/8e9,
+          /*copies_aside=*/true};
 }
 
 }  // namespace kvasir

@@ -61,7 +61,9 @@ class GpuModelRunner : public ModelRunner {
   size_t UnfinishedKvCopies() override { return kv_->UnfinishedCopies(); }
   std::span<const float> logits(uint32_t row) const override { return units_.head.logits(row); }
   LogitsRow logits_row(uint32_t row) const override { return units_.head.logits_row(row); }
-  std::optional<BestLogits> best_logits(uint32_t row) const override { return units_.head.best_logits(row); }
+  std::optional<BestLogits> best_logits(uint32_t row) const override {
+    return units_.head.best_logits(row);
+  }
   void FetchLogits(std::span<const uint32_t> rows) override { units_.head.FetchLogits(rows); }
   std::span<const float> hidden(uint32_t row) const override { return units_.head.hidden(row); }
 
