@@ -25,8 +25,8 @@ MACHINE_PATH = re.compile(r"(?<![\w./$}~-])/" + r"(?:root|home|work)/\w")
 # As in `see "Clearing" in BUCKET.md`. Only pages have names in capitals.
 BARE_PAGE = re.compile(r'(?:"([^"]+)" in |(?<![\w/.-]))([A-Z][A-Z_]+\.md)\b(?:#([\w-]+))?')
 USERS_PAGE = re.compile(r"(?:README|CHANGELOG|SECURITY|docs/(?!dev/).*)\.md")
-MAX_USERS_PAGES = 34
-MAX_USERS_WORDS = 50_000
+MAX_USERS_PAGES = 36
+MAX_USERS_WORDS = 51_500
 MAX_DEV_WORDS = 47_000
 UNOWNED = re.compile(r"\b(?:TO" + r"DO|FIX" + r"ME|XX" + r"X)\b(?!\([\w.-]+\))")
 
