@@ -25,7 +25,7 @@ namespace {
 
 constexpr uint32_t kVocab = 128'256, kPromptTokens = 128, kAnswerTokens = 128,
                    kRequestsPerClient = 4;
-constexpr DeviceProfile kH200 = {4.8e6, 9.9e8, 1'000, 8e9};
+constexpr DeviceProfile kH200 = {4.8e6, 9.9e8, 1'000, 8e9, true};
 
 // Every row has the same logits, which fall with a power of the rank.
 class WaitingRunner : public ModelRunner {

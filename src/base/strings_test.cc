@@ -15,6 +15,12 @@ TEST(Strings, AListKeepsItsEmptyPartsAndWordsDoNot) {
   EXPECT_THAT(SplitWords({}, " "), ElementsAre());
 }
 
+TEST(Strings, OneHighByteAtAnyPlaceIsNotAscii) {
+  EXPECT_TRUE(IsAscii(std::string(19, '\x7f')));
+  for (size_t at = 0; at < 19; ++at)
+    EXPECT_FALSE(IsAscii(std::string(19, 'a').replace(at, 1, "\x80"))) << at;
+}
+
 TEST(Strings, OnlyWholePercentCodesAreDecoded) {
   EXPECT_EQ(PercentDecoded("a%2fb%2540+%00"), std::string("a/b%40+\0", 8));
   EXPECT_FALSE(HasMalformedPercentCode("a%2fb%25"));

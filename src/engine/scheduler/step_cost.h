@@ -3,9 +3,9 @@
 // Steps without prompts are small: neither bytes nor arithmetic alone decide, and kernels change
 // their shape. So each number of rows up to 64 has a time of its own, an average of measured steps,
 // and so have four ranges in each doubling beyond. Times are kept as if the streams had no context,
-// and scaled by the bytes of KV that they read. Numbers that were never measured are estimated from their neighbours, and averages that were not renewed
-// for long drift back to that estimate, so that a machine or a context that has changed is tried
-// again.
+// and scaled by the bytes of KV that they read. Numbers that were never measured are estimated from
+// their neighbours, and averages that were not renewed for long drift back to that estimate, so
+// that a machine that has changed is tried again.
 //
 // With many prompt rows, arithmetic decides how long they take. With few, this is only an estimate. The work of a row with d
 // tokens before it, in int8 multiply-accumulates or what takes as long as one, is

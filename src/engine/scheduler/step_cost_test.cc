@@ -60,6 +60,27 @@ TEST(StepCostRate, ArithmeticThatStreamsLeaveIdleLowersTheOverheadOfAStep) {
   EXPECT_NEAR(cost.OverheadRows(8, cost.Work(50, 0)), 20, 0.01);
 }
 
+TEST(StepCostDecode, LearnsFromStepsOfHundredsOfRows) {
+  const auto true_us = [](uint32_t rows) { return 2000.0 + 8 * rows; };
+  StepCost cost({kLinear, kAttention, 5e4});
+  for (int i = 0; i < 20; ++i) {
+    for (const uint32_t rows : {1, 60, 130, 250, 500})
+      cost.ObserveDecode(rows, static_cast<TimeUs>(true_us(rows)));
+  }
+  for (const uint32_t rows : {100, 200, 256, 400, 512}) {
+    EXPECT_NEAR(cost.PredictDecode(rows), true_us(rows), 0.1 * true_us(rows)) << rows;
+  }
+}
+
+TEST(StepCostDecode, PredictsLongContextsFromShortOnes) {
+  // The KV of 64,000 tokens is as large as the weights.
+  StepCost cost({.context_share = 1.0 / 64'000, .device = {4.8e6, 9.9e8}});
+  cost.SetStreamContext(1);
+  for (int i = 0; i < 20; ++i) cost.ObserveDecode(8, 2000);
+  cost.SetStreamContext(8000);
+  EXPECT_NEAR(cost.PredictDecode(8), 4000, 200);
+}
+
 TEST(StepCostDepth, StartsWithTheOptionsAndLearnsWhatIsMeasured) {
   const double assumed = kAttention / kLinear;
   EXPECT_DOUBLE_EQ(Learned(100, 0, 0, 0), assumed);
