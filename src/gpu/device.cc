@@ -161,15 +161,29 @@ StatusOr<Device::Memory> Device::AllocateOnHost(size_t size) {
   ++allocation_count_;
   void* address = nullptr;
   const int error = driver().cuMemHostAlloc(&address, size, /*flags: mapped for kernels*/ 2);
-  if (error != 0) {
-    return ResourceExhausted("cannot lock {} MiB of this machine's memory for {}: {}", size >> 20,
-                             name(), ErrorText(*driver_, error));
-  }
+  if (error != 0) return LockingError(size, error);
   memory.device_ = this;
   memory.data_ = static_cast<std::byte*>(address);
   memory.size_ = size;
   memory.on_host_ = true;
   return memory;
+}
+
+StatusOr<std::shared_ptr<const HugeBuffer>> Device::AllocateForCopies(size_t size) {
+  KV_ASSIGN_OR_RETURN(HugeBuffer pages, HugeBuffer::Allocate(size));
+  std::ranges::fill(pages.bytes(), std::byte{0});
+  if (const int error = driver().cuMemHostRegister_v2(pages.data(), size, /*flags=*/0); error != 0)
+    return LockingError(size, error);
+  return std::shared_ptr<const HugeBuffer>(new HugeBuffer(std::move(pages)),
+                                           [this](const HugeBuffer* locked) {
+                                             driver().cuMemHostUnregister(locked->data());
+                                             delete locked;
+                                           });
+}
+
+Status Device::LockingError(size_t size, int error) const {
+  return ResourceExhausted("cannot lock {} MiB of this machine's memory for {}: {}", size >> 20,
+                           name(), ErrorText(*driver_, error));
 }
 
 Device::Memory& Device::Memory::operator=(Memory&& other) noexcept {

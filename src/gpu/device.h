@@ -7,7 +7,7 @@
 // Synchronize waits until all of it is done. A Graph is a recorded part of that queue: launching it costs
 // the driver far less than launching its kernels one by one. After an error of the driver,
 // such as a lost device, no result can be trusted. So by default it ends the process.
-// Thread: one at a time, any; has_failed, failure and AllocateOnHost: any.
+// Thread: one at a time, any; has_failed, failure and AllocateForCopies: any.
 #ifndef KVASIR_GPU_DEVICE_H_
 #define KVASIR_GPU_DEVICE_H_
 
@@ -25,6 +25,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/huge_buffer.h"
 #include "base/status.h"
 #include "gpu/card.h"
 
@@ -107,6 +108,8 @@ class Device {
   StatusOr<Memory> Allocate(size_t size);
   // Memory of this machine that Copy can use without waiting (page-locked). Kernels can write to it.
   StatusOr<Memory> AllocateOnHost(size_t size);
+  // The same, but only for copies. Launches may wait while the driver locks pages, so this gets and fills them first, as huge ones.
+  StatusOr<std::shared_ptr<const HugeBuffer>> AllocateForCopies(size_t size);
 
   // Between any two memories of the device and this machine. Copies from or to memory that is not
   // page-locked may wait.
@@ -163,6 +166,7 @@ class Device {
   const Driver& driver() const;
   Status Start();
   Status Compile(KernelCode& kernel) const;
+  Status LockingError(size_t size, int error) const;
   void LaunchBytes(const KernelCode& kernel, Grid grid, const void* params);
   void CountLaunches(std::span<const KernelCode* const> kernels);
   void Check(int error, const char* what) const;

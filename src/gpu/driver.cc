@@ -40,6 +40,8 @@ StatusOr<Driver> Load() {
   KVASIR_FIND(cuMemFree_v2);
   KVASIR_FIND(cuMemHostAlloc);
   KVASIR_FIND(cuMemFreeHost);
+  KVASIR_FIND(cuMemHostRegister_v2);
+  KVASIR_FIND(cuMemHostUnregister);
   KVASIR_FIND(cuMemcpyAsync);
   KVASIR_FIND(cuStreamCreate);
   KVASIR_FIND(cuStreamDestroy_v2);

@@ -82,6 +82,8 @@ struct Driver {
   int (*cuMemFree_v2)(uint64_t address);
   int (*cuMemHostAlloc)(void** address, size_t size, unsigned flags);
   int (*cuMemFreeHost)(void* address);
+  int (*cuMemHostRegister_v2)(void* address, size_t size, unsigned flags);
+  int (*cuMemHostUnregister)(void* address);
   int (*cuMemcpyAsync)(uint64_t to, uint64_t from, size_t size, void* stream);
   int (*cuStreamCreate)(void** stream, unsigned flags);
   int (*cuStreamDestroy_v2)(void* stream);

@@ -179,6 +179,9 @@ constexpr Driver kDriver = {
           return *address == nullptr ? kOutOfMemory : 0;
         },
     .cuMemFreeHost = [](void* address) { return std::free(address), 0; },
+    .cuMemHostRegister_v2 =
+        [](void*, size_t, unsigned) { return current_context == nullptr ? kInvalidContext : 0; },
+    .cuMemHostUnregister = [](void*) { return 0; },
     .cuMemcpyAsync =
         [](uint64_t to, uint64_t from, size_t size, void* stream) {
           return Put(stream, [=] {

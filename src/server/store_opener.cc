@@ -34,9 +34,9 @@ namespace {
 AllocateMemory AllocatorFor(gpu::Device* gpu) {
   if (gpu == nullptr) return BlockBuffer::Allocate;
   return [gpu](size_t bytes) -> StatusOr<BlockBuffer> {
-    KV_ASSIGN_OR_RETURN(gpu::Device::Memory allocated, gpu->AllocateOnHost(bytes));
-    const auto memory = std::make_shared<const gpu::Device::Memory>(std::move(allocated));
-    return BlockBuffer({memory->data(), memory->size()}, memory);
+    KV_ASSIGN_OR_RETURN(const std::shared_ptr<const HugeBuffer> pages,
+                        gpu->AllocateForCopies(bytes));
+    return BlockBuffer(pages->bytes(), pages);
   };
 }
 

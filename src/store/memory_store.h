@@ -5,7 +5,7 @@
 //
 // It copies nothing. The GPU writes an offer into memory that the store has lent, and a load gets buffers
 // that share the store's memory. This memory is not used for other blocks while they exist.
-// Locking memory for a GPU takes about a second for 2 GB, so the store gets it in pieces as it fills.
+// Locking memory for a GPU is slow, and may hold up its steps, so the store gets it in pieces as it fills.
 // Thread: as BlockStore. It answers at once, and only adds pieces on a thread of its own.
 #ifndef KVASIR_STORE_MEMORY_STORE_H_
 #define KVASIR_STORE_MEMORY_STORE_H_
@@ -29,7 +29,7 @@ class MemoryStore final : public BlockStore {
  public:
   struct Options {
     uint64_t limit_bytes = 0;
-    uint64_t piece_bytes = uint64_t{256} << 20;
+    uint64_t piece_bytes = uint64_t{64} << 20;
     AllocateMemory allocate = BlockBuffer::Allocate;
     bool evict_by_uses = false;  // Otherwise the blocks that have been unused longest go first.
   };

@@ -74,7 +74,7 @@ void ChildClears::Erase(const Order& order, ParentLink link, ChildDescriptors* d
   const StoreFlags& stores = link.config.stores;
   if (descriptors != nullptr) DropSavedPins(descriptors->pins.get(), order.clear.Owners());
   const bool saves_kv =
-      FindsBlocksOfOthers(link.config.model.strategy()) && stores.has_stores("cpu");
+      FindsBlocksOfOthers(link.config.model.strategy()) && stores.has_stores(/*has_gpu=*/false);
   if (descriptors == nullptr && !saves_kv)
     return order.done({{"blocks", 0}, {"not_reached", Json::array()}});
   link.clear = order.clear;
