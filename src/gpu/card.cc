@@ -11,7 +11,6 @@ namespace {
 
 constexpr const char* kChooseAnother =
     "choose another GPU with CUDA_VISIBLE_DEVICES, or use --device cpu";
-constexpr int kOverlappingDriver = 12030;
 
 // For one multiprocessor in a cycle. Cards for data centres have the minor number 0.
 uint32_t TensorMacs(uint32_t major, uint32_t minor) {
@@ -63,9 +62,7 @@ StatusOr<Card> Card::Find(const Driver& driver) {
     if (error == 0) error = function(arguments...);
   };
   Card card;
-  int version = 0;
   char name[256] = "the first GPU";
-  call(driver.cuDriverGetVersion, &version);
   call(driver.cuDeviceGet, &card.handle, 0);
   call(driver.cuDeviceGetName, name, int{sizeof(name)}, card.handle);
   const auto attribute = [&](int which) {
@@ -76,7 +73,6 @@ StatusOr<Card> Card::Find(const Driver& driver) {
   const uint32_t major = attribute(kMajorCapability), minor = attribute(kMinorCapability);
   card.name = name;
   card.is_integrated = attribute(kIntegrated) != 0;
-  card.is_hopper = major == 9 && minor == 0 && version >= kOverlappingDriver;
   card.multiprocessor_count = attribute(kMultiprocessorCount);
   card.max_shared_bytes = attribute(kMaxSharedBytes);
   // Some integrated GPUs state no clock of their memory.

@@ -24,8 +24,6 @@ struct Card {
   int handle = 0;
   std::string name;
   bool is_integrated = false;  // Its memory is the machine's.
-  bool is_hopper =
-      false;  // Compute capability 9.0, with a driver that can overlap the kernels of a graph.
   uint32_t multiprocessor_count = 0;
   uint32_t max_shared_bytes = 0;  // For one block.
   // Its peaks: reading memory, and int8 multiply-accumulates on the tensor cores.

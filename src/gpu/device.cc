@@ -55,7 +55,7 @@ Status Device::Start() {
 }
 
 Status Device::Compile(KernelCode& kernel) const {
-  const std::string ptx = PtxOfKernel(kernel.name, card_.is_hopper);
+  const std::string ptx = PtxOfKernel(kernel.name);
   char log[8192] = {};
   int options[] = {kErrorLog, kErrorLogBytes};
   void* values[] = {log, reinterpret_cast<void*>(sizeof(log) - 1)};
@@ -239,20 +239,8 @@ void Device::LaunchBytes(const KernelCode& kernel, Grid grid, const void* params
   KV_CHECK(kernel.function != nullptr);
   void* arguments[] = {const_cast<void*>(params)};
   recorded_.has_value() ? recorded_->push_back(&kernel) : CountLaunches(std::array{&kernel});
-  if (!card_.is_hopper) {
-    return Check(
-        driver().cuLaunchKernel(kernel.function, grid.blocks_x, grid.blocks_y, 1, 32 * grid.warps,
+  Check(driver().cuLaunchKernel(kernel.function, grid.blocks_x, grid.blocks_y, 1, 32 * grid.warps,
                                 1, 1, grid.shared_bytes, stream_, arguments, nullptr),
-        kernel.name.c_str());
-  }
-  LaunchAttribute overlaps = {kMayOverlap, {1}};
-  const LaunchConfig config = {{grid.blocks_x, grid.blocks_y, 1},
-                               {32 * grid.warps, 1, 1},
-                               grid.shared_bytes,
-                               stream_,
-                               &overlaps,
-                               1};
-  Check(driver().cuLaunchKernelEx(&config, kernel.function, arguments, nullptr),
         kernel.name.c_str());
 }
 

@@ -22,7 +22,6 @@ StatusOr<Driver> Load() {
   };
 #define KVASIR_FIND(name) find(#name, driver.name)
   KVASIR_FIND(cuInit);
-  KVASIR_FIND(cuDriverGetVersion);
   KVASIR_FIND(cuGetErrorString);
   KVASIR_FIND(cuDeviceGetCount);
   KVASIR_FIND(cuDeviceGet);
@@ -65,7 +64,6 @@ StatusOr<Driver> Load() {
                       "is needed",
                       missing);
   }
-  KVASIR_FIND(cuLaunchKernelEx);
 #undef KVASIR_FIND
   return driver;
 }

@@ -45,25 +45,9 @@ inline constexpr int kNoCompiler = 221;
 inline constexpr int kUnsupportedPtxVersion = 222;
 inline constexpr int kNotReady = 600;  // What cuEventQuery returns before its point is reached.
 
-// The arguments of cuLaunchKernelEx.
-inline constexpr int kMayOverlap =
-    6;  // An attribute: the kernel may start before the last one ends.
-struct LaunchAttribute {
-  int id;
-  alignas(8) int value[16];
-};
-struct LaunchConfig {
-  unsigned grid[3], block[3];
-  unsigned shared_bytes;
-  void* stream;
-  LaunchAttribute* attributes;
-  unsigned attribute_count;
-};
-
 // Errors are numbers; 0 is success. Addresses of the device are 64 bits wide.
 struct Driver {
   int (*cuInit)(unsigned flags);
-  int (*cuDriverGetVersion)(int* version);
   int (*cuGetErrorString)(int error, const char** text);
   int (*cuDeviceGetCount)(int* count);
   int (*cuDeviceGet)(int* device, int ordinal);
@@ -103,8 +87,6 @@ struct Driver {
   int (*cuLaunchKernel)(void* function, unsigned grid_x, unsigned grid_y, unsigned grid_z,
                         unsigned block_x, unsigned block_y, unsigned block_z, unsigned shared_bytes,
                         void* stream, void** params, void** extra);
-  // Null in old drivers.
-  int (*cuLaunchKernelEx)(const LaunchConfig* config, void* function, void** params, void** extra);
 };
 
 // kUnavailable if there is no driver, or one that lacks a function.

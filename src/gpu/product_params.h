@@ -6,7 +6,7 @@
 // their scales apart. So a thread block gets its share of a slab by four plain copies. Such copies
 // may reach beyond the last panel or tile; the results of those are not stored.
 //
-// A tile of int8 codes is [16 pieces][8 rows][16 bytes], which ldmatrix and wgmma read without bank
+// A tile of int8 codes is [16 pieces][8 rows][16 bytes], which ldmatrix reads without bank
 // conflicts. The files of the formats in gpu/kernels describe the other bytes.
 #ifndef KVASIR_GPU_PRODUCT_PARAMS_H_
 #define KVASIR_GPU_PRODUCT_PARAMS_H_
@@ -100,8 +100,6 @@ struct ProductParams {
   uint32_t out_stride;  // In floats; a multiple of 16.
   uint32_t rows;
   ExpertGroups groups;
-  uint32_t
-      prefetched_slabs;  // While earlier kernels run, a block fetches so many into the L2 cache.
 };
 
 // How a product is divided. A warp has `panels` by `tiles`, a thread block `across` by `down` warps,
@@ -115,21 +113,6 @@ struct Tiling {
   constexpr uint32_t shared_bytes(const SlabShape& shape) const {
     return slots * (block_panels() * (shape.code_bytes + shape.scale_bytes) +
                     block_tiles() * (kTileBytes + shape.tile_scale_bytes));
-  }
-};
-
-// The same for R8 on Hopper. Each of `groups` warpgroups has `turns` times 64 outputs for `rows`
-// rows. One more warpgroup fills the slots of the rows, and those of 64 outputs.
-struct HopperTiling {
-  uint32_t rows, groups, turns, row_slots, weight_slots;
-
-  constexpr uint32_t threads() const { return 128 * (groups + 1); }
-  constexpr uint32_t block_panels() const { return 4 * groups * turns; }
-  constexpr uint32_t shared_bytes() const {
-    constexpr uint32_t kRowBytes = kSpanColumns + sizeof(float), kBarrierBytes = 16;
-    return RoundUp(weight_slots * (64 * kRowBytes + kBarrierBytes) +
-                       row_slots * (rows * kRowBytes + kBarrierBytes),
-                   128);
   }
 };
 
@@ -149,15 +132,6 @@ struct HopperTiling {
 #define KVASIR_TUNED_FORMATS(FORMAT, with) \
   FORMAT(with, R8)                         \
   FORMAT(with, Q8_0) FORMAT(with, Q4_K) FORMAT(with, Q6_K) FORMAT(with, Q4_0) FORMAT(with, MXFP4)
-
-// TILING(with, name, the members of HopperTiling)
-#define KVASIR_HOPPER_TILINGS(TILING, with) \
-  TILING(with, 64x16, 16, 1, 1, 5, 5)       \
-  TILING(with, 64x32, 32, 1, 1, 4, 4)       \
-  TILING(with, 64x64, 64, 1, 1, 6, 6)       \
-  TILING(with, 128x64, 64, 2, 1, 4, 8)      \
-  TILING(with, 128x128, 128, 2, 1, 3, 6)    \
-  TILING(with, 256x128, 128, 2, 2, 3, 6)
 
 // x[row] = scale * the embedding of its token. A warp for each row (x) and slab (y).
 struct EmbedParams {

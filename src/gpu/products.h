@@ -21,7 +21,6 @@ class Products {
     uint32_t panels, rows;  // The share of a thread block.
     uint32_t warps;
     uint32_t shared_bytes;
-    bool persists;  // A block computes one share after the other.
   };
 
   // Requires the kernels that fit the device and suit up to `max_rows` rows. `device` must outlive

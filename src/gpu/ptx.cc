@@ -2,8 +2,6 @@
 
 #include <fmt/format.h>
 
-#include "base/strings.h"
-
 namespace kvasir::gpu {
 namespace {
 
@@ -17,15 +15,15 @@ constexpr EmbeddedFile kFiles[] = {
 
 // Kernels call no functions, and share only this array. So the text of one is complete by itself.
 constexpr std::string_view kDeclarations =
-    ".address_size 64\n.extern .shared .align 1024 .b8 shared_memory[];\n";
+    ".version 7.4\n.target sm_80\n.address_size 64\n.extern .shared .align 1024 .b8 "
+    "shared_memory[];\n";
 
 }  // namespace
 
 bool HasPtx() { return kFiles[0].text[0] != 0; }
 
-std::string PtxOfKernel(std::string_view name, bool for_hopper) {
-  std::string ptx = for_hopper ? ".version 8.0\n.target sm_90a\n" : ".version 7.4\n.target sm_80\n";
-  ptx += kDeclarations;
+std::string PtxOfKernel(std::string_view name) {
+  std::string ptx(kDeclarations);
   const std::string head = fmt::format(".visible .entry {}(", name);
   for (const EmbeddedFile& file : kFiles) {
     const std::string_view text = file.text;
@@ -33,7 +31,7 @@ std::string PtxOfKernel(std::string_view name, bool for_hopper) {
     if (begin == std::string_view::npos) continue;
     ptx += text.substr(begin, text.find("\n}", begin) + 2 - begin);
   }
-  return for_hopper ? ReplaceAll(ptx, "//hopper ", "") : ptx;
+  return ptx;
 }
 
 }  // namespace kvasir::gpu

@@ -10,9 +10,9 @@ namespace kvasir::gpu {
 // False if the program was built without clang.
 bool HasPtx();
 
-// A module that has only this kernel, or none if the name is unknown. That for Hopper has further
-// instructions, and the other one runs from compute capability 8.0 and driver 470 on.
-std::string PtxOfKernel(std::string_view name, bool for_hopper);
+// A module that has only this kernel, or none if the name is unknown. It runs from compute
+// capability 8.0 and driver 470 on.
+std::string PtxOfKernel(std::string_view name);
 
 }  // namespace kvasir::gpu
 

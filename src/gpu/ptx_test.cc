@@ -14,7 +14,7 @@ TEST(GpuPtx, TheTextOfEachKernelIsCompleteByItself) {
   if (!HasPtx()) GTEST_SKIP() << "this build has no PTX";
   for (const emulator::Kernel* kernel : emulator::kKernelTables) {
     for (; kernel->name != nullptr; ++kernel) {
-      const std::string ptx = PtxOfKernel(kernel->name, /*for_hopper=*/false);
+      const std::string ptx = PtxOfKernel(kernel->name);
       EXPECT_TRUE(ptx.ends_with("\n}")) << kernel->name;
       EXPECT_EQ(ptx.find("_Z"), std::string::npos) << kernel->name;
     }

@@ -136,7 +136,6 @@ int Launch(void* function, unsigned grid_x, unsigned grid_y, unsigned, unsigned 
 
 constexpr Driver kDriver = {
     .cuInit = [](unsigned) { return 0; },
-    .cuDriverGetVersion = [](int* version) { return *version = 11040, 0; },
     .cuGetErrorString =
         [](int error, const char** text) {
           *text = error == kOutOfMemory ? "out of memory"
@@ -238,7 +237,6 @@ constexpr Driver kDriver = {
         [](void* executable) { return delete static_cast<std::vector<Work>*>(executable), 0; },
     .cuGraphDestroy = [](void* graph) { return delete static_cast<std::vector<Work>*>(graph), 0; },
     .cuLaunchKernel = Launch,
-    .cuLaunchKernelEx = nullptr,
 };
 
 }  // namespace

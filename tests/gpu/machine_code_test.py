@@ -17,12 +17,12 @@ import tempfile
 import unittest
 
 SOURCES = ("products", "attention", "rows", "experts", "programs")
-# Ampere, Ada, Hopper and Blackwell. 90a has the instructions that only Hopper gets (src/gpu/ptx.cc).
-ARCHITECTURES = ("80", "90a", "120") + (() if "KVASIR_SKIP_REPEATS" in os.environ else ("86", "89", "90", "100"))
+# Ampere, Ada, Hopper and Blackwell.
+ARCHITECTURES = ("80", "90", "120") + (() if "KVASIR_SKIP_REPEATS" in os.environ else ("86", "89", "100"))
 # The most registers of a thread, and bytes that it spills. The first pattern that matches counts. A multiprocessor has
 # 65,536 registers, so these numbers decide how many blocks it runs at once.
 BOUNDS = {"multiply_Q6_K_128x128": (255, 80), "multiply_*_128x128": (255, 0), "multiply_*x[48]": (168, 0),
-          "multiply_IQ_WIDE_*": (128, 16), "multiply_*": (128, 0), "hopper_*x128": (168, 0), "hopper_*": (128, 0),
+          "multiply_IQ_WIDE_*": (128, 16), "multiply_*": (128, 0),
           "attend_r8_r8_16*": (255, 256), "attend_f16_f16_8*": (255, 0), "attend_*": (128, 32), "collect_512": (128, 128),
           "collect_*": (80, 128), "scan_*": (255, 0), "prepare_heads_512": (80, 0), "normalize": (64, 16), "*": (64, 0)}
 # Instructions in the inner loop for each tensor-core instruction. Most of them apply scales in the CPU's order.
@@ -34,13 +34,10 @@ EXACT = re.compile(r"((add|sub|mul|fma|div|rcp|sqrt)\.rn|abs|neg|(min|max)(\.NaN
                    r"|cvt\.f32\.f16|cvt\.rn\.(f16\.f32|f32\.[su](16|32))|(ld|st)\..*")
 
 
-def kernels(architecture):
+def kernels():
     """{kernel: its PTX}"""
     text = "".join(pathlib.Path(f"build/release/src/gpu/{source}.ptx").read_text("ascii") for source in SOURCES)
-    found = {match.group(1): match.group(0) for match in re.finditer(r"^\.visible \.entry (\w+)\(.*?^}$", text, re.M | re.S)}
-    if architecture == "90a":
-        return {name: ptx.replace("//hopper ", "") for name, ptx in found.items()}
-    return {name: ptx for name, ptx in found.items() if not name.startswith("hopper_")}
+    return {match.group(1): match.group(0) for match in re.finditer(r"^\.visible \.entry (\w+)\(.*?^}$", text, re.M | re.S)}
 
 
 def tool(name):
@@ -52,10 +49,9 @@ def tool(name):
 
 def assemble(architecture, output):
     """Returns {kernel: (registers, bytes of stack)}. The kernels get no more declarations than at a start."""
-    target = ".version 8.0\n.target sm_90a" if architecture == "90a" else ".version 7.4\n.target sm_80"
     with open(output + ".ptx", "w", encoding="ascii") as file:
-        print(target, ".address_size 64", ".extern .shared .align 1024 .b8 shared_memory[];", *kernels(architecture).values(),
-              sep="\n", file=file)
+        print(".version 7.4", ".target sm_80", ".address_size 64", ".extern .shared .align 1024 .b8 shared_memory[];",
+              *kernels().values(), sep="\n", file=file)
     run = subprocess.run([tool("ptxas"), f"-arch=sm_{architecture}", "-v", file.name, "-o", output],
                          capture_output=True, text=True, check=False)
     assert run.returncode == 0, run.stderr[-2000:]
@@ -100,7 +96,7 @@ class MachineCode(unittest.TestCase):
         with tempfile.TemporaryDirectory() as folder, concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
             outputs = [os.path.join(folder, str(architecture)) for architecture in ARCHITECTURES]
             cls.used = dict(zip(ARCHITECTURES, pool.map(assemble, ARCHITECTURES, outputs)))
-            cls.code = functions(outputs[ARCHITECTURES.index("90a")])
+            cls.code = functions(outputs[ARCHITECTURES.index("90")])
 
     def test_every_architecture_keeps_to_the_bounds(self):
         for architecture, used in self.used.items():
@@ -112,7 +108,7 @@ class MachineCode(unittest.TestCase):
                     self.assertLessEqual(stack, most[1], "bytes of stack and spills")
 
     def test_no_instruction_has_an_unspecified_rounding(self):
-        for name, ptx in kernels("90a").items():
+        for name, ptx in kernels().items():
             floating = set(re.findall(r"\b[a-z]\w*(?:\.\w+)*\.(?:b?f16|tf32|f32|f64)[\w.]*", ptx))
             self.assertEqual([each for each in floating if not EXACT.fullmatch(each)], [], name)
 

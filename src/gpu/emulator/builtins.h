@@ -128,8 +128,6 @@ inline float fminf(float a, float b) { return a < b || b != b ? a : b; }
 // --- gpu/kernels/instructions.h, which describes them ---
 
 inline uint8_t* SharedMemory() { return reinterpret_cast<uint8_t*>(emulator::place.shared); }
-inline void StartNextKernel() {}
-inline void WaitForEarlierKernels() {}
 inline void PrefetchToL2(const void* /*line*/) {}
 
 inline void CopyAsync(void* to, const void* from) { emulator::StartCopy(to, from); }

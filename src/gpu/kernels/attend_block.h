@@ -51,11 +51,7 @@ class AttendBlock {
     if (index < p.pieces->count) piece_ = ElementOf<AttendPiece>(p.site.input, *p.pieces, index);
   }
 
-  // Such blocks leave at once. One of them waits, so that the kernel cannot end before earlier ones.
-  __device__ bool LeavesWithoutWork() const {
-    if (query_count() == 0 && blockIdx.x == 0) WaitForEarlierKernels();
-    return query_count() == 0;
-  }
+  __device__ bool is_empty() const { return query_count() == 0; }
 
   __device__ const AttendPiece& piece() const { return piece_; }
   __device__ uint32_t kv_head() const { return kv_head_; }
@@ -145,7 +141,6 @@ class KvRing {
  public:
   static constexpr uint32_t kStripBytes = StripBytes(Keys::kType, Values::kType);
 
-  // May run before WaitForEarlierKernels.
   __device__ KvRing(const AttentionSite& site, const AttendBlock& block)
       : site_(site), block_(block), chunk_(block.first_chunk()) {
     own_block_ = OwnBlock(chunk_);

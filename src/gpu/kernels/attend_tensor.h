@@ -14,9 +14,8 @@ template <bool kHasCap>
 class TensorAttention {
  public:
   __device__ static void Run(const AttendParams& p) {
-    StartNextKernel();
     const AttendBlock block(p);
-    if (block.LeavesWithoutWork()) return;
+    if (block.is_empty()) return;
     TensorAttention warp(p, block);
     warp.Attend();
   }
@@ -52,7 +51,6 @@ class TensorAttention {
   }
 
   __device__ void Attend() {
-    WaitForEarlierKernels();
     block_.CopyQueries(queries_[0], 8, 4, Codes());
     block_.CopyQueries(queries_[1], 8, 4, Codes() + 8 * p_.site.query_bytes());
     ring_.Start();

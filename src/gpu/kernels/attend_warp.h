@@ -118,12 +118,10 @@ class QueryWarp {
 
 template <typename Keys, typename Values, AttendShape kShape>
 __device__ void AttendByWarps(const AttendParams& p) {
-  StartNextKernel();
   const AttendBlock block(p);
-  if (block.LeavesWithoutWork()) return;
+  if (block.is_empty()) return;
   KvRing<Keys, Values, kShape.slots> ring(p.site, block);
   QueryWarp<kShape> warp(p, block);
-  WaitForEarlierKernels();
   warp.CopyQueries();
   ring.Start();
   for (uint32_t chunk = block.first_chunk(); chunk < block.end_chunk(); ++chunk) {

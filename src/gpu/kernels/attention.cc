@@ -65,14 +65,13 @@ __device__ void WriteKv(Head<kParts>& head, KvType type, KvPlace to, float* room
 
 template <uint32_t kParts>
 __device__ void PrepareHeads(const PrepareHeadsParams& p) {
-  StartNextKernel();
   const AttentionSite& site = p.site;
   const uint32_t index = blockIdx.y * kRowWarps + Warp();
   const uint32_t source = p.sources == nullptr ? blockIdx.x : p.sources[blockIdx.x];
-  if (index >= site.heads + 2 * p.kept_heads || source == kNoRow) return WaitForEarlierKernels();
+  if (index >= site.heads + 2 * p.kept_heads || source == kNoRow) return;
   const StepRow row = site.rows[source];
   const uint32_t position = row.position;
-  if (position == kNoPosition) return WaitForEarlierKernels();
+  if (position == kNoPosition) return;
   const bool is_query = index < site.heads, is_value = index >= site.heads + site.kv_heads;
   const uint32_t own = is_query ? index : index - site.heads - (is_value ? site.kv_heads : 0);
   const float* const bias = is_query ? p.biases[0] : is_value ? p.biases[2] : p.biases[1];
@@ -88,10 +87,7 @@ __device__ void PrepareHeads(const PrepareHeadsParams& p) {
   } else {
     to.unit = UnitIn(site.kv, BlockAt(site, row.table, position), own, position, is_value);
   }
-  if (index == 0 && Lane() * 32 < p.rope_dim)
-    PrefetchToL2(p.angles + size_t{row.time} * p.position_floats + Lane() * 32);
   float* const room = &At<float>(SharedMemory()) + Warp() * HeadRoomFloats(128 * kParts);
-  WaitForEarlierKernels();
 
   Head<kParts> head = {site.head_dim};
   head.ForOwn([&](Four& x, uint32_t channel) {
@@ -110,8 +106,6 @@ __device__ void PrepareHeads(const PrepareHeadsParams& p) {
 }
 
 __device__ void QuantizeKeys(const QuantizeKeysParams& p) {
-  StartNextKernel();
-  WaitForEarlierKernels();
   const AttentionSite& site = p.site;
   const uint32_t channel = threadIdx.x / 4 * 8 + threadIdx.x % 4;
   if (blockIdx.x >= p.units->count || channel >= site.head_dim) return;
@@ -205,14 +199,12 @@ __device__ Head<kParts> ResultOf(const CollectParams& p, InputList states, uint3
 
 template <uint32_t kParts>
 __device__ void Collect(const CollectParams& p) {
-  StartNextKernel();
   const uint32_t row = blockIdx.x;
   const InputList states =
       row < p.rows->count ? ElementOf<InputList>(p.input, *p.rows, row) : InputList{};
   const uint32_t first = blockIdx.y * p.block_heads * p.head_dim, most = p.block_heads * p.head_dim;
   const uint32_t columns = p.to.columns - first < most ? p.to.columns - first : most;
   float* const results = &At<float>(SharedMemory());
-  WaitForEarlierKernels();
   for (uint32_t i = Warp(); i * p.head_dim < columns; i += WarpCount()) {
     ResultOf<kParts>(p, states, blockIdx.y * p.block_heads + i)
         .ForOwn([&](const Four& x, uint32_t channel) {

@@ -156,27 +156,19 @@ __device__ void SortChoices(const GroupParams& p) {
 }
 
 __device__ void Route(const RouteParams& p) {
-  StartNextKernel();
   const uint32_t row = blockIdx.x * WarpCount() + Warp(), live_rows = *p.group.of.live_rows;
-  WaitForEarlierKernels();
   if (row < live_rows) Choose(p, row);
   if (gridDim.x > 1) return;
   __syncthreads();
   SortChoices(p.group);
 }
 
-__device__ void Group(const GroupParams& p) {
-  StartNextKernel();
-  WaitForEarlierKernels();
-  SortChoices(p);
-}
+__device__ void Group(const GroupParams& p) { SortChoices(p); }
 
 __device__ void Join(const JoinParams& p) {
   using Four = Vector<float, 4>;
-  StartNextKernel();
   const uint32_t row = blockIdx.x, column = (blockIdx.y * blockDim.x + threadIdx.x) * 4;
   const uint32_t live_rows = *p.of.live_rows;
-  WaitForEarlierKernels();
   if (row >= live_rows || column >= p.columns) return;
   Four sum = {};
   const auto add = [&](float weight, const Four& product) {

@@ -36,9 +36,7 @@ __device__ inline float SumOfExponentials(const LaneLogits& logits, float larges
 }
 
 __device__ inline void FinishLogits(const LogitsParams& p) {
-  StartNextKernel();
   const uint32_t blocks = p.blocks(), block = blockIdx.y * kRowWarps + Warp();
-  WaitForEarlierKernels();
   if (block >= blocks) return;
   const uint32_t first = block * kLogitsBlock + Lane();
   LaneLogits logits = LoadLogits(p, first);
@@ -181,8 +179,6 @@ class BestLister {
 };
 
 __device__ inline void ListBest(const ListParams& p) {
-  StartNextKernel();
-  WaitForEarlierKernels();
   const LogitsWish wish = p.from.wishes[blockIdx.x];
   if (wish.best_count > 0) BestLister(p).List(wish);
 }

@@ -45,15 +45,12 @@ struct Share {
 template <uint32_t kPanels, uint32_t kRows>
 class Shares {
  public:
-  // With experts, this waits for the kernel that has listed their groups.
   __device__ explicit Shares(const ProductParams& p)
       : p_(p),
         across_(DivideUp(p.weights.panels, kPanels)),
         down_(DivideUp(p.groups.list == nullptr ? p.rows : p.groups.max_rows, kRows)),
         count_(across_ * down_) {
-    if (p.groups.list == nullptr) return;
-    WaitForEarlierKernels();
-    count_ *= *p.groups.count;
+    if (p.groups.list != nullptr) count_ *= *p.groups.count;
   }
 
   __device__ uint32_t count() const { return count_; }

@@ -3,7 +3,6 @@
 
 #include "gpu/kernels/block_format.h"
 #include "gpu/kernels/float_format.h"
-#include "gpu/kernels/hopper_products.h"
 #include "gpu/kernels/rotated_format.h"
 
 namespace kvasir::gpu {
@@ -17,16 +16,12 @@ using FormatOf =
 
 template <typename Format>
 __device__ void Repack(const RepackParams& p) {
-  WaitForEarlierKernels();
   Format::Repack(p.panels + blockIdx.y * p.panel_bytes, p.to.columns, blockIdx.x,
                  PanelOf<Format>(p.to, blockIdx.x, p.first_panel + blockIdx.y));
 }
 
 template <typename Format>
 __device__ void Embed(const EmbedParams& p) {
-  // This is the first kernel behind the one that updates the block tables, which others read early.
-  WaitForEarlierKernels();
-  StartNextKernel();
   const uint32_t token = p.tokens[blockIdx.x * p.token_stride];
   float* const x = p.x + size_t{blockIdx.x} * p.table.columns;
   Format::Unpack(PanelOf<Format>(p.table, blockIdx.y, token / kPanelOutputs), p.table.columns,
@@ -42,7 +37,6 @@ class Product {
  public:
   __device__ static void Run(const ProductParams& p) {
     static_assert(T.slots * sizeof(Slot) == T.shared_bytes(kShape));
-    StartNextKernel();
     const Shares<T.block_panels(), T.block_tiles() * kShape.tile_rows> shares(p);
     if (blockIdx.x >= shares.count()) return;
     const Share share = shares[blockIdx.x];
@@ -100,23 +94,10 @@ class Product {
     Copy<kRowScaleBytes>(SlotOf(slab).row_scales(), p_.x.scales + tile * kShape.tile_scale_bytes);
   }
 
-  __device__ void Prefetch() const {
-    for (uint32_t slab = T.slots - 1; slab < p_.prefetched_slabs; ++slab) {
-      const Panel from = PanelOf<Format>(share_.weights, slab, share_.first_panel);
-      for (uint32_t at = threadIdx.x * 128; at < kCodeBytes + kScaleBytes;
-           at += T.threads() * 128) {
-        PrefetchToL2(at < kCodeBytes ? from.codes + at : from.scales + (at - kCodeBytes));
-      }
-    }
-  }
-
   __device__ void Multiply() const {
 #pragma unroll 1
-    for (uint32_t slab = 0; slab + 1 < T.slots; ++slab) CopyWeights(slab);
-    Prefetch();
-    WaitForEarlierKernels();
-#pragma unroll 1
     for (uint32_t slab = 0; slab + 1 < T.slots; ++slab) {
+      CopyWeights(slab);
       CopyRows(slab);
       CommitCopies();
     }
@@ -148,7 +129,6 @@ class Product {
 };
 
 __device__ void MeasureReads(const MeasureParams& p) {
-  WaitForEarlierKernels();
   uint32_t sum = 0;
   const uint64_t stride = uint64_t{gridDim.x} * WarpCount() * 4096;
   for (uint64_t at = (uint64_t{blockIdx.x} * WarpCount() + Warp()) * 4096; at < p.bytes;
@@ -163,7 +143,6 @@ __device__ void MeasureReads(const MeasureParams& p) {
 }
 
 __device__ void MeasureProducts(const MeasureParams& p) {
-  WaitForEarlierKernels();
   int32_t sums[8][4] = {};
   for (uint32_t round = 0; round < p.rounds; ++round) {
 #pragma unroll
@@ -189,17 +168,11 @@ __device__ void MeasureProducts(const MeasureParams& p) {
 #define QUANTIZED_KERNELS(unused, format, ...) \
   MATRIX_KERNELS(format) KVASIR_QUANTIZED_TILINGS(PRODUCT, format)
 #define TUNED_KERNELS(unused, format) KVASIR_TUNED_TILINGS(PRODUCT, format)
-#define HOPPER_KERNEL(unused, name, ...)                                                   \
-  KVASIR_KERNEL(hopper_R8_##name, ProductParams, (HopperTiling{__VA_ARGS__}.threads()), 1, \
-                HopperProduct<HopperTiling{__VA_ARGS__}>::Run)
 
 KVASIR_BEGIN_KERNELS(kProductKernels)
 KVASIR_WEIGHT_FORMATS(FLOAT_KERNELS, QUANTIZED_KERNELS, )
 QUANTIZED_KERNELS(, R8, )
 KVASIR_TUNED_FORMATS(TUNED_KERNELS, )
-#ifdef __CUDA__
-KVASIR_HOPPER_TILINGS(HOPPER_KERNEL, )
-#endif
 KVASIR_KERNEL(measure_reads, MeasureParams, 256, 1, MeasureReads)
 KVASIR_KERNEL(measure_products, MeasureParams, 256, 1, MeasureProducts)
 KVASIR_END_KERNELS

@@ -9,11 +9,9 @@ namespace {
 
 template <typename Program>
 __device__ void RunProgram(const ProgramParams<Program>& p) {
-  StartNextKernel();
   const uint32_t row = blockIdx.x, live_rows = *p.live_rows, first = blockIdx.y * p.block_columns;
   const ColumnRange own =
       ColumnRange{first, first + p.block_columns}.Within(0, p.program.columns());
-  WaitForEarlierKernels();
   if (row >= live_rows) return;
   p.program.Run(BlockRowOps(), row, own);
   if (p.results == nullptr) return;
@@ -142,11 +140,9 @@ class WarpStrip {
 
 template <UpdateRule kRule, bool kIsFull>
 __device__ void Scan(const ScanParams& p) {
-  StartNextKernel();
-  if (blockIdx.y >= *p.live_sequences) return WaitForEarlierKernels();
+  if (blockIdx.y >= *p.live_sequences) return;
   const StateSequence own = p.scan.site.sequences[blockIdx.y];
   WarpStrip<kRule, kIsFull> strip;
-  WaitForEarlierKernels();
   p.scan.ScanStrip(strip, own, blockIdx.x);
 }
 

@@ -65,14 +65,10 @@ __device__ void AddBranch(const NormalizeParams& p, uint32_t source, float* row,
 }
 
 __device__ void Normalize(const NormalizeParams& p) {
-  StartNextKernel();
   const uint32_t columns = p.to.columns;
   float* const row = &At<float>(SharedMemory());
   float* const rooms = row + columns;
   float* const result = rooms + WarpCount() * kRoomFloats;
-  if (p.norm != nullptr && blockIdx.x == 0 && threadIdx.x * 32 < columns)
-    PrefetchToL2(p.norm + threadIdx.x * 32);
-  WaitForEarlierKernels();
   const uint32_t source = p.sources == nullptr ? blockIdx.x : p.sources[blockIdx.x];
   if (source == kNoRow) return;
   AddBranch(p, source, row, result);
@@ -114,11 +110,9 @@ __device__ Eight Activated(const ActivateParams& p, Eight gates, const Eight& up
 }
 
 __device__ void Activate(const ActivateParams& p) {
-  StartNextKernel();
   // Neighbouring rows share the cache lines of their tile, so they are neighbouring warps.
   const uint32_t item = blockIdx.x * kRowWarps + Warp(), columns = p.to.columns;
   const uint32_t row = item % p.to.rows, span = item / p.to.rows;
-  WaitForEarlierKernels();
   const uint32_t up_row = p.up_rows == nullptr ? row : p.up_rows[row];
   const uint32_t expert = p.experts == nullptr ? 0 : p.experts[row];
   if (span * kSpanColumns >= columns || up_row == kNoRow || expert == kNoRow) return;
@@ -138,7 +132,6 @@ __device__ void Activate(const ActivateParams& p) {
 }
 
 __device__ void PatchInput(const PatchParams& p) {
-  WaitForEarlierKernels();
   const WordRun run = p.runs[blockIdx.x];
   for (uint32_t i = Lane(); i < run.count; i += 32) p.input[run.to + i] = p.input[run.from + i];
 }
