@@ -213,8 +213,8 @@ void AddStoreOptions(Options& options, StoreFlags& flags) {
       .Group(group);
   options
       .Add("--kv-host-memory", &flags.host_memory,
-           "With --device gpu: offload KV to this much host memory: auto (a quarter of what is "
-           "free, at most 16G), off, or a size")
+           "With a GPU: offload KV to this much host memory: auto (a quarter of what is free), "
+           "off, or a size")
       .Type("auto|off|SIZE")
       .Check(HostMemoryProblem)
       .ShowDefault()

@@ -8,12 +8,12 @@ import unittest
 
 from server_harness import Server
 from support.library_case import DOCUMENTS, LibraryCase, wait_for_library
-from support.s3_mock import Bucket, Front
+from support.s3_mock import URL, Bucket, Front
 
 
 class GpuLibraryTest(LibraryCase):
     def serve(self, *options, env=None):
-        return self.enterContext(Server(f"{self.models}/dense.gguf", *self.library(), "--fast", "--ctx", 1024, "--max-batch", 1,
+        return self.enterContext(Server(f"{self.models}/dense.gguf", *self.library(), "--fast", "--ctx", 4096, "--max-batch", 1,
                                         "--responses", f"{self.folder}/responses", "--threads", 1, *options, env=env))
 
     def prefill_and_go_home(self, *options, env=None):
@@ -39,7 +39,7 @@ class GpuLibraryTest(LibraryCase):
 
     def test_through_a_bucket(self):
         env = self.enterContext(Front(Bucket())).environment()
-        options = ("--kv-disk", "off", "--kv-remote", "s3://bucket/library")
+        options = ("--kv-disk", "off", "--kv-remote", URL)
         self.prefill_and_go_home(*options, env=env)
         self.assert_serves_without_a_prefill(self.serve(*options, env=env))
 

@@ -5,6 +5,7 @@
 #include <memory>
 #include <string>
 #include <utility>
+#include <vector>
 
 #include "engine/fake_engine_for_test.h"
 #include "store/memory_store.h"
@@ -93,6 +94,22 @@ TEST_F(FastDevice, WhatTheDeviceEvictsComesBackFromTheHost) {
   for (char letter = 'a'; letter <= 'l'; ++letter) {
     EXPECT_EQ(Ask(letter).cached_tokens, kTokens) << letter;
   }
+}
+
+TEST_F(FastDevice, TheHostGetsNothingOfPreemptedRequestsWithNoStore) {
+  Start(host_.get(), /*block_count=*/3 * kBlocks);
+  std::vector<std::shared_ptr<TokenStream>> streams;
+  for (const char letter : {'a', 'b'}) {
+    GenerateRequest request;
+    request.no_store = true;
+    request.root = DigestOfText(std::string(1, letter));
+    request.prompt.tokens = FakeEngine::Tokens(Prompt(letter));
+    request.options.max_new_tokens = kTokens;
+    streams.push_back(server_->engine().Submit(std::move(request), nullptr).value().stream);
+  }
+  for (uint32_t turn = 0; turn < 3 * kTokens; ++turn) Turn();
+  EXPECT_GT(streams[1]->Take().end.value().preemptions, 0);
+  EXPECT_EQ(host_->numbers().blocks, 0);
 }
 
 TEST_F(FastDevice, APromisedPromptIsSavedBeforeTheBacklogOfChats) {

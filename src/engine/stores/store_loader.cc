@@ -269,8 +269,9 @@ void StoreLoader::Advance(StoreNews& news, bool requests_run, TimeUs now) {
     TakeReplies(store, news.replies[store], now);
   requests_run_ = requests_run;
   awaits_slow_member_ = news.awaits_slow_member;
-  uint64_t byte_budget =
-      std::max(step_bytes_, requests_run ? kInsertedBytesATurn : kInsertedBytesAnIdleTurn);
+  uint64_t byte_budget = requests_run ? kInsertedBytesATurn : kInsertedBytesAnIdleTurn;
+  // More could evict blocks before the host's memory has them (StoreSaver).
+  if (step_bytes_ > 0) byte_budget = step_bytes_;
   for (const std::unique_ptr<Restore>& restore : restores_) {
     if (restore->load == nullptr) continue;
     const std::optional<StoreSkip> ending = restore->load->Insert(&byte_budget, now);

@@ -201,6 +201,7 @@ void StoreSaver::Start(Choice& choice, TimeUs now) {
   choice.shared_blocks = std::max(choice.marked_blocks, choice.first_computed);
   choice.started_at = now;
   if (stores_.empty()) return;
+  if (choice.request->want.no_store) private_roots_.insert(choice.request->want.root);
   if (IsPrewarming(choice.request->want)) RepeatQuestions(choice.request->want.root, now);
   List(choice, /*computed=*/false);
   due_states_.Start(choice);
@@ -242,6 +243,7 @@ void StoreSaver::FeedHost(Choice& choice) {
 void StoreSaver::ListNearEviction() {
   if (host_stores_ == 0) return;
   for (const EvictableBranch& branch : kv_.TakeNearEviction(lead_blocks_)) {
+    if (private_roots_.contains(branch.root)) continue;
     names_ = kv_.listing().Names(branch.root, branch.last);
     const OwnBlocks own = branch.member.has_value()
                               ? OwnBlocks::Of({&*branch.member, 1}, kv_.layout().block_tokens)

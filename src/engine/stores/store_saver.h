@@ -82,6 +82,8 @@ class StoreSaver {
   void Advance(const StoreNews& news, TimeUs now);
   // Takes the blocks under a root off the lists.
   void DropRoot(const BlockHash& root);
+  // A request with no_store has ended, and the cache has dropped its root.
+  void ForgetPrivateRoot(const BlockHash& root) { private_roots_.erase(root); }
 
   bool saving() const;  // Blocks are listed.
   // The blocks and pieces of states that a store is being asked for, lacks, or is still writing.
@@ -182,6 +184,7 @@ class StoreSaver {
   const uint32_t lead_blocks_;  // The host gets blocks so many allocations before their eviction.
   uint32_t host_stores_ = 0;
   uint32_t overflowed_stores_ = 0;  // They have lost blocks that may still be cached.
+  std::unordered_set<BlockHash, HashOfName> private_roots_;  // Those of requests with no_store.
   DueStates due_states_;
   std::deque<Recent> recent_;                                  // The oldest first.
   TimeUs now_ = 0;                                             // As of the last plan.
