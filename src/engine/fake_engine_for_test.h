@@ -34,6 +34,7 @@ class FakeEngine {
     TimeUs row_us = 0;            // The time to compute one token.
     uint32_t computing = 0;       // As in StateCounts. 0: the model has no recurrent layer.
     uint32_t buffer_count = 256;  // For transfers to and from the stores.
+    DeviceProfile device = {};
   };
   // `clock` and the stores must outlive it.
   FakeEngine(const Options& options, ManualClock& clock) : runner_(options, clock) {
@@ -80,7 +81,11 @@ class FakeEngine {
   class TimedRunner : public FakeModelRunner {
    public:
     TimedRunner(const FakeEngine::Options& options, ManualClock& clock)
-        : FakeModelRunner(SizesFor(options)), row_us_(options.row_us), clock_(clock) {}
+        : FakeModelRunner(SizesFor(options)),
+          row_us_(options.row_us),
+          device_(options.device),
+          clock_(clock) {}
+    DeviceProfile profile() const override { return device_; }
     void Run(const Batch& batch) override {
       FakeModelRunner::Run(batch);
       clock_.Advance(row_us_ * static_cast<TimeUs>(batch.row_count()));
@@ -88,6 +93,7 @@ class FakeEngine {
 
    private:
     const TimeUs row_us_;
+    const DeviceProfile device_;
     ManualClock& clock_;
   };
 

@@ -1,5 +1,6 @@
+pkg_check_modules(ZSTD REQUIRED IMPORTED_TARGET libzstd)
 # The tests run only kernels, which are not instrumented.
-kvasir_module(gpu DEPS base kernels LIBS ${CMAKE_DL_LIBS}
+kvasir_module(gpu DEPS base kernels LIBS ${CMAKE_DL_LIBS} PkgConfig::ZSTD
   WITHOUT asan tsan)
 
 # The kernels' form for the emulator is portable C++. It needs fused multiply-adds, and these are not among the basic
@@ -46,8 +47,8 @@ else()
 endif()
 set(ptx_output ${CMAKE_CURRENT_BINARY_DIR}/ptx.inc)
 add_custom_command(OUTPUT ${ptx_output}
-  COMMAND ${CMAKE_COMMAND} -D OUTPUT=${ptx_output} -P ${CMAKE_SOURCE_DIR}/cmake/EmbedFiles.cmake ${ptx_files}
-  DEPENDS ${ptx_files} ${CMAKE_SOURCE_DIR}/cmake/EmbedFiles.cmake VERBATIM)
+  COMMAND ${CMAKE_COMMAND} -D OUTPUT=${ptx_output} -D "INPUTS=${ptx_files}" -P ${CMAKE_SOURCE_DIR}/cmake/EmbedCompressed.cmake
+  DEPENDS ${ptx_files} ${CMAKE_SOURCE_DIR}/cmake/EmbedCompressed.cmake VERBATIM)
 set_source_files_properties(ptx.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 target_sources(kvasir_gpu PRIVATE ${ptx_output})
 target_include_directories(kvasir_gpu PRIVATE ${CMAKE_CURRENT_BINARY_DIR})

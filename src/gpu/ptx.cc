@@ -1,17 +1,28 @@
 #include "gpu/ptx.h"
 
 #include <fmt/format.h>
+#include <zstd.h>
+
+#include "base/check.h"
 
 namespace kvasir::gpu {
 namespace {
 
-struct EmbeddedFile {
-  const char* name;
-  const char* text;
-};
-constexpr EmbeddedFile kFiles[] = {
+// The text has megabytes, which a process without a GPU should not pay for.
+constexpr struct {
+  std::string_view frame;
+  size_t text_size;
+} kCompressed = {
 #include <ptx.inc>
 };
+
+std::string Decompress() {
+  std::string text(kCompressed.text_size, '\0');
+  const size_t size = ::ZSTD_decompress(text.data(), text.size(), kCompressed.frame.data(),
+                                        kCompressed.frame.size());
+  KV_CHECK_EQ(size, text.size());
+  return text;
+}
 
 // Kernels call no functions, and share only this array. So the text of one is complete by itself.
 constexpr std::string_view kDeclarations =
@@ -20,17 +31,13 @@ constexpr std::string_view kDeclarations =
 
 }  // namespace
 
-bool HasPtx() { return kFiles[0].text[0] != 0; }
+bool HasPtx() { return kCompressed.text_size != 0; }
 
 std::string PtxOfKernel(std::string_view name) {
+  static const std::string text = Decompress();
   std::string ptx(kDeclarations);
-  const std::string head = fmt::format(".visible .entry {}(", name);
-  for (const EmbeddedFile& file : kFiles) {
-    const std::string_view text = file.text;
-    const size_t begin = text.find(head);
-    if (begin == std::string_view::npos) continue;
-    ptx += text.substr(begin, text.find("\n}", begin) + 2 - begin);
-  }
+  const size_t begin = text.find(fmt::format(".visible .entry {}(", name));
+  if (begin != std::string::npos) ptx.append(text, begin, text.find("\n}", begin) + 2 - begin);
   return ptx;
 }
 

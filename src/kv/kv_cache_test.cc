@@ -437,10 +437,10 @@ TEST(KvCacheDeathTest, Misuse) {
   ASSERT_TRUE(cache.Reserve(*id, 2));
   EXPECT_DEATH(cache->Commit(*id, Prompt(1, 3)), "kv_cache.cc");
   EXPECT_DEATH((void)cache.Reserve(*id, 4097), "kv_cache.cc");
-  EXPECT_DEATH(cache->computed(SequenceId{3}), "kv_cache.cc");
+  EXPECT_DEATH(cache->computed(SequenceId{3}), "kv_cache.h");
   EXPECT_DEATH(cache.Open(Prompt(1, 4097)), "kv_cache.cc");
   cache->Close(*id);
-  EXPECT_DEATH(cache->Close(*id), "kv_cache.cc");
+  EXPECT_DEATH(cache->Close(*id), "kv_cache.h");
 }
 
 }  // namespace

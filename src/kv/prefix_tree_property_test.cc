@@ -357,7 +357,7 @@ TEST(PrefixTreeDeathTest, Misuse) {
   // A child of a node that nobody uses: it could be evicted under the child's user.
   const BlockId more[] = {BlockId{1}, kNoBlock};
   EXPECT_DEATH(tree.Insert(node, ChildHash(name, tokens), tokens, more), "prefix_tree.cc");
-  EXPECT_DEATH(tree.hash(NodeId{5}), "prefix_tree.cc");
+  EXPECT_DEATH(tree.hash(NodeId{5}), "prefix_tree.h");
 }
 
 }  // namespace

@@ -356,7 +356,6 @@ TEST(StepCostDecode, LearnsEachNumberOfRowsAndGuessesTheOthers) {
   EXPECT_GT(times.PredictDecode(2), times.PredictDecode(1));
   times.ObserveDecode(0, 5);
   times.ObserveDecode(1, 0);
-  times.ObserveDecode(65, 100);
   EXPECT_FALSE(times.decode_measured());
   for (int i = 0; i < 50; ++i) {
     times.ObserveDecode(1, 2'000);

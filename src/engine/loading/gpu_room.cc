@@ -70,8 +70,9 @@ StatusOr<uint64_t> GpuRoomForKv(const GgufFile& file, const ModelConfig& config,
                                  : "a smaller quantization of it");
   }
   const uint64_t spare = free - weights - scratch;
-  uint64_t room = spare - std::min(spare, std::max(spare / 10, kLeastLeftBytes));
-  if (shares_memory) room = std::min(room, free / 2);
+  const uint64_t room = shares_memory
+                            ? std::min(spare - spare / 10, free / 2)
+                            : spare - std::min(spare, std::max(spare / 10, kLeastLeftBytes));
   return std::max(static_cast<uint64_t>(static_cast<double>(room) / (1 + kv.head_share)),
                   kv.least_bytes);
 }

@@ -62,7 +62,7 @@ TEST(StepCostRate, ArithmeticThatStreamsLeaveIdleLowersTheOverheadOfAStep) {
 
 TEST(StepCostDecode, LearnsFromStepsOfHundredsOfRows) {
   const auto true_us = [](uint32_t rows) { return 2000.0 + 8 * rows; };
-  StepCost cost({kLinear, kAttention, 5e4});
+  StepCost cost({.device = {4.8e6, 9.9e8}});
   for (int i = 0; i < 20; ++i) {
     for (const uint32_t rows : {1, 60, 130, 250, 500})
       cost.ObserveDecode(rows, static_cast<TimeUs>(true_us(rows)));

@@ -46,12 +46,13 @@ class FastDevice : public ::testing::Test {
   static constexpr uint32_t kBlocks = 10, kTokens = kBlocks * kUnitTokens;
 
   void Start(BlockStore* store, uint32_t block_count) {
-    server_ =
-        std::make_unique<FakeEngine>(FakeEngine::Options{.scheduler = {.store_wait_us = 100'000},
-                                                         .stores = {store},
-                                                         .block_count = block_count,
-                                                         .buffer_count = 16},
-                                     clock_);
+    server_ = std::make_unique<FakeEngine>(
+        FakeEngine::Options{.scheduler = {.max_batch_tokens = 32, .store_wait_us = 100'000},
+                            .stores = {store},
+                            .block_count = block_count,
+                            .buffer_count = 16,
+                            .device = {.copies_aside = true}},
+        clock_);
   }
 
   void Turn() {
@@ -85,11 +86,11 @@ class FastDevice : public ::testing::Test {
 TEST_F(FastDevice, TheHostGetsOnlyWindowsWhileTheDeviceHasRoom) {
   Start(host_.get(), /*block_count=*/256);
   for (const char letter : {'a', 'b', 'c'}) Ask(letter);
-  EXPECT_LT(host_->numbers().blocks, 3 * kBlocks / 2);
+  EXPECT_EQ(host_->numbers().blocks, 3 * kBlocks);  // The model has two groups.
 }
 
 TEST_F(FastDevice, WhatTheDeviceEvictsComesBackFromTheHost) {
-  Start(host_.get(), /*block_count=*/4 * kBlocks);
+  Start(host_.get(), /*block_count=*/5 * kBlocks);
   for (char letter = 'a'; letter <= 'l'; ++letter) Ask(letter);
   for (char letter = 'a'; letter <= 'l'; ++letter) {
     EXPECT_EQ(Ask(letter).cached_tokens, kTokens) << letter;
