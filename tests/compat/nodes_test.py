@@ -134,8 +134,9 @@ def meaning_of(command, reply):
     return reply
 
 
-def is_busy(reply):
-    return str(reply).startswith("-TRYAGAIN")
+def is_busy(command, reply):
+    """The sender must ask again. A search that still runs answers nil."""
+    return str(reply).startswith("-TRYAGAIN") or (command[0] == "KV.OWNERLESS" and reply is None)
 
 
 class FolderTest(unittest.TestCase):
@@ -192,9 +193,9 @@ class LastReleaseTest(FolderTest):
         for command, recorded in self.record[exchanges]:
             if command[0] in ABOUT_RESPONSES:
                 self.check_confirms_no_text(command, ask(command))
-            elif not is_busy(recorded):
+            elif not is_busy(command, recorded):
                 words = [command[0], str(epoch), *command[2:]] if command[0] == "KV.STOCK" else command
-                [reply] = wait_until(lambda: not is_busy(reply := ask(words)) and [reply], "an idle node")
+                [reply] = wait_until(lambda: not is_busy(command, reply := ask(words)) and [reply], "an idle node")
                 self.assertEqual(meaning_of(command, reply), meaning_of(command, recorded), ascii(command)[:400])
 
     def test_a_node_answers_recorded_servers(self):
