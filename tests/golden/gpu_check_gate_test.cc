@@ -28,7 +28,6 @@ struct FaultyDriver {
     names.clear();
     static const gpu::Driver driver = [] {
       gpu::Driver own = gpu::DriverForTest();
-      own.cuDriverGetVersion = [](int* version) { return *version = 11040, 0; };
       own.cuModuleGetFunction = [](void** function, void* module, const char* name) {
         const int error = gpu::DriverForTest().cuModuleGetFunction(function, module, name);
         const std::lock_guard lock(mutex);

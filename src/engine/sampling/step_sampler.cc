@@ -122,8 +122,9 @@ bool StepSampler::SampleAmongBest(const PlannedSample& sample, uint32_t index,
   if (sampled.token == kUndecided || !sample.want_logprobs) return sampled.token != kUndecided;
   std::optional<LogProbReport> report =
       ReportLogProbs(best, sampled.token, sample.top_logprobs, scratch);
-  if (report.has_value()) sampled.logprobs = *std::move(report);
-  return report.has_value();
+  if (!report.has_value()) return false;
+  sampled.logprobs = *std::move(report);
+  return true;
 }
 
 void StepSampler::SampleAnswer(const StepPlan& plan, Answer& answer, SamplerScratch& scratch) {
