@@ -73,6 +73,19 @@ std::string WithoutPictures(std::string_view text) {
   return rest += text;
 }
 
+DocumentText TextFrom(std::string bytes, std::string_view format) {
+  if (format != "text") {
+    std::ranges::replace(bytes, '\f', '\n');  // Between the pages of a PDF.
+    std::erase(bytes, '\0');                  // For a glyph without a character.
+  }
+  const StatusOr<std::string> whole = DecodeText(std::move(bytes), LineEnds::kUnify);
+  if (!whole.ok()) return {.status = whole.status()};
+  std::string text = WithoutPictures(*whole);
+  if (!SearchWords(text, /*max_count=*/1).empty()) return {.text = std::move(text)};
+  return {.status = InvalidArgument("it has no text{}",
+                                    format == "pdf" ? "; a scan needs OCR first" : "")};
+}
+
 }  // namespace
 
 Status CheckDocumentKind(std::string_view name) {
@@ -81,25 +94,44 @@ Status CheckDocumentKind(std::string_view name) {
       "its kind is unknown; save it as .txt, .md, .pdf, .docx, .odt, .html or .epub");
 }
 
+DocumentText DocumentReader::Find(std::string_view name, std::string_view bytes) const {
+  const std::string_view format = FormatOfDocument(name);
+  if (format == "text") return TextFrom(std::string(bytes), format);
+  const std::string kept_name = kept_.NameOfText(JoinTexts(ConverterFor(format), " "), bytes);
+  std::optional<std::string> kept = kept_.Find(kept_name);
+  if (!kept.has_value())
+    return {.status = NotFound("it is not converted yet"), .needs_conversion = true};
+  DocumentText text = TextFrom(*std::move(kept), format);
+  text.kept_name = kept_name;
+  return text;
+}
+
+DocumentText DocumentReader::Convert(std::string_view name, std::string_view bytes,
+                                     const std::atomic<bool>& stops) const {
+  const std::string_view format = FormatOfDocument(name);
+  const StatusOr<std::string> converted = ConvertDocument(std::string(bytes), format, stops);
+  if (!converted.ok()) {
+    DocumentText failure = {.status = converted.status()};
+    failure.needs_conversion = failure.status.code() != StatusCode::kInvalidArgument;
+    if (absl::IsNotFound(failure.status))
+      failure.missing_package = format == "pdf" ? "poppler-utils" : "pandoc";
+    return failure;
+  }
+  DocumentText text = TextFrom(*converted, format);
+  text.kept_name = kept_.NameOfText(JoinTexts(ConverterFor(format), " "), bytes);
+  kept_.Keep(text.kept_name, *converted);
+  return text;
+}
+
 StatusOr<std::string> ReadDocumentText(const DocumentFile& file, const std::atomic<bool>& stops,
                                        const PromptFolder& converted, std::string* converted_name) {
-  KV_ASSIGN_OR_RETURN(std::string bytes, ReadDocumentFile(file));
-  const std::string_view format = FormatOfDocument(file.name);
-  if (format != "text") {
-    *converted_name = converted.NameOfText(JoinTexts(ConverterFor(format), " "), bytes);
-    if (std::optional<std::string> kept = converted.Find(*converted_name)) {
-      bytes = *std::move(kept);
-    } else {
-      KV_ASSIGN_OR_RETURN(bytes, ConvertDocument(std::move(bytes), format, stops));
-      converted.Keep(*converted_name, bytes);
-    }
-    std::ranges::replace(bytes, '\f', '\n');  // Between the pages of a PDF.
-    std::erase(bytes, '\0');                  // For a glyph without a character.
-  }
-  KV_ASSIGN_OR_RETURN(const std::string whole, DecodeText(std::move(bytes), LineEnds::kUnify));
-  std::string text = WithoutPictures(whole);
-  if (!SearchWords(text, /*max_count=*/1).empty()) return text;
-  return InvalidArgument("it has no text{}", format == "pdf" ? "; a scan needs OCR first" : "");
+  KV_ASSIGN_OR_RETURN(const std::string bytes, ReadDocumentFile(file));
+  const DocumentReader reader(converted);
+  DocumentText text = reader.Find(file.name, bytes);
+  if (text.needs_conversion) text = reader.Convert(file.name, bytes, stops);
+  *converted_name = text.kept_name;
+  KV_RETURN_IF_ERROR(text.status);
+  return std::move(text.text);
 }
 
 }  // namespace kvasir

@@ -1,11 +1,13 @@
-// Turns a document's file into plain text. Its extension names its kind, in any case.
-// Errors do not name the file. Thread: any; it waits for the disk and for converters.
+// Turns a document's file into the text that the model reads. Its extension names its kind, in any case.
+// Errors do not name the file. Thread: any, also several at once.
 #ifndef KVASIR_LIBRARY_DOCUMENT_TEXT_H_
 #define KVASIR_LIBRARY_DOCUMENT_TEXT_H_
 
 #include <atomic>
+#include <cstdint>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/status.h"
 #include "library/document_files.h"
@@ -16,9 +18,38 @@ namespace kvasir {
 // Fails unless a file with this name can be a document.
 Status CheckDocumentKind(std::string_view name);
 
-// The text has a visible character, and no pictures. `stops` ends a conversion.
-// A converted text is kept in `converted`, under the name that `converted_name` gets.
-// kInvalidArgument: the fault is in the file. Other faults may pass. REQUIRES: `file` has no problem.
+struct DocumentText {
+  // Why the file has no text. kInvalidArgument: the fault is in the file. Other faults may pass.
+  Status status = {};
+  std::string text = {};  // It has a visible character, and no pictures.
+  // For each page of a PDF, the offset in `text` at which it begins. Empty for other kinds.
+  std::vector<uint32_t> page_starts = {};
+  std::string warning = {};          // What the text may lack.
+  std::string missing_package = {};  // Such as "pandoc". It can be set beside a kept text.
+  std::string kept_name = {};        // The text in the PromptFolder that must not be erased.
+  // A later DocumentReader::Convert may give a text, or a better one. Until then, this one serves.
+  bool needs_conversion = false;
+};
+
+class DocumentReader {
+ public:
+  // Converted texts are kept in `kept`, which must outlive this object.
+  explicit DocumentReader(const PromptFolder& kept) : kept_(kept) {}
+
+  // The text of a plain file, or a text that an earlier conversion of these bytes has kept. It waits
+  // for the disk, but converts nothing. Without either, the status is kNotFound.
+  DocumentText Find(std::string_view name, std::string_view bytes) const;
+
+  // Runs the converters until they end or `stops` is set, and keeps their text. After a fault that may
+  // pass, the result has the kept text, if there is one. REQUIRES: Find has set `needs_conversion`.
+  DocumentText Convert(std::string_view name, std::string_view bytes,
+                       const std::atomic<bool>& stops) const;
+
+ private:
+  const PromptFolder& kept_;
+};
+
+// Reads the file, and finds or converts its text. REQUIRES: `file` has no problem.
 StatusOr<std::string> ReadDocumentText(const DocumentFile& file, const std::atomic<bool>& stops,
                                        const PromptFolder& converted, std::string* converted_name);
 
