@@ -32,7 +32,7 @@ TEST_HEADERS = ("gtest/", "gmock/")
 # these are a library's.
 SYSTEM = re.compile(r"^(sys|linux|netinet|arpa|asm|bits)/|^[a-z0-9_]+\.h$")
 LIBRARY_TOP = {"CLI11.hpp", "CLI/CLI.hpp", "pcre2.h", "utf8proc.h", "histedit.h", "xxhash.h",
-               "liburing.h", "sqlite3.h", "libpq-fe.h", "numa.h", "numaif.h", "pugixml.hpp"}
+               "liburing.h", "sqlite3.h", "libpq-fe.h", "numa.h", "numaif.h", "pugixml.hpp", "zip.h"}
 SOURCES = (".h", ".cc", ".inl")
 
 

@@ -31,6 +31,7 @@ dependencies:
   - libsqlite=3
   - libpq=18
   - pugixml=1
+  - libzip=1
   - zlib=1
   - zstd=1
   - libpng=1.6

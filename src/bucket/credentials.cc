@@ -3,7 +3,6 @@
 #include <curl/curl.h>
 #include <fcntl.h>
 #include <poll.h>
-#include <spawn.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -24,7 +23,7 @@
 #include "io/curl_handle.h"
 #include "io/descriptor.h"
 #include "io/home_path.h"
-#include "io/spawn_files.h"
+#include "io/spawn.h"
 #include "io/text_file.h"
 
 namespace kvasir {
@@ -40,25 +39,12 @@ constexpr size_t kMaxCredentialBytes = 65536;
 // Starts a shell in a process group of its own. Its errors are discarded, because they may quote
 // secrets. Returns 0 on failure.
 pid_t StartShell(std::string command, int output) {
-  posix_spawn_file_actions_t files;
-  ::posix_spawn_file_actions_init(&files);
-  ::posix_spawn_file_actions_adddup2(&files, output, STDOUT_FILENO);
-  ::posix_spawn_file_actions_addopen(&files, STDIN_FILENO, "/dev/null", O_RDONLY, 0);
-  ::posix_spawn_file_actions_addopen(&files, STDERR_FILENO, "/dev/null", O_WRONLY, 0);
-  CloseInChildFrom(STDERR_FILENO + 1, &files);
-  sigset_t none;
-  sigemptyset(&none);
-  posix_spawnattr_t attributes;
-  ::posix_spawnattr_init(&attributes);
-  ::posix_spawnattr_setsigmask(&attributes, &none);
-  ::posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP | POSIX_SPAWN_SETSIGMASK);
-  std::string shell = "/bin/sh", option = "-c";
-  const std::array<char*, 4> words = {shell.data(), option.data(), command.data(), nullptr};
-  pid_t id = 0;
-  const int error = ::posix_spawn(&id, shell.c_str(), &files, &attributes, words.data(), environ);
-  ::posix_spawnattr_destroy(&attributes);
-  ::posix_spawn_file_actions_destroy(&files);
-  return error == 0 ? id : 0;
+  return Spawn({.program = "/bin/sh",
+                .arguments = {"/bin/sh", "-c", std::move(command)},
+                .variables = OwnVariables(),
+                .files = {kNullFile, output, kNullFile},
+                .has_own_group = true})
+      .value_or(0);
 }
 
 StatusOr<std::string> OutputOfCommand(const std::string& command, const std::stop_token& stop) {

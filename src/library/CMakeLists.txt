@@ -1,2 +1,3 @@
-kvasir_module(library ONE_UNIT DEPS base io text kv store protocol LIBS PkgConfig::SQLITE PkgConfig::UTF8PROC)
+kvasir_module(library DEPS base io text kv store protocol
+  LIBS PkgConfig::PUGIXML PkgConfig::SQLITE PkgConfig::UTF8PROC PkgConfig::ZIP)
 kvasir_optimize(kvasir_library -O1)

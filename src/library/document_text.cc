@@ -1,22 +1,21 @@
 #include "library/document_text.h"
 
 #include <algorithm>
+#include <optional>
 #include <utility>
-#include <vector>
 
 #include "base/strings.h"
-#include "io/charset.h"
 #include "io/text_file.h"
-#include "library/converter.h"
+#include "library/convert/markdown.h"
+#include "library/convert/work_folder.h"
 #include "library/search_words.h"
-#include "protocol/inline_file.h"
 
 namespace kvasir {
 namespace {
 
 struct DocumentKind {
   std::string_view extension;
-  std::string_view format;  // "text", "pdf", or a reader of pandoc.
+  std::string_view format;  // "text", or a format of Converters.
 };
 
 constexpr DocumentKind kDocumentKinds[] = {{".txt", "text"},  {".md", "text"},  {".pdf", "pdf"},
@@ -32,58 +31,70 @@ std::string_view FormatOfDocument(std::string_view name) {
   return {};
 }
 
-// pandoc ignores the charset that a page declares, and takes all but UTF-8 for Latin-1.
-StatusOr<std::string> PageAsUtf8(std::string bytes) {
-  constexpr size_t kHeadBytes = 1024;  // The HTML standard wants the declaration there.
-  constexpr std::string_view kKey = "charset=";
-  std::string declared = LowerCase(std::string_view(bytes).substr(0, kHeadBytes));
-  declared.erase(0, declared.find(kKey));
-  declared.resize(std::min(declared.size(), declared.find_first_of("\"'>/; \n", kKey.size() + 1)));
-  // A declaration that can be read as ASCII is not in UTF-16, so the standard takes that for UTF-8.
-  if (declared.find("utf-16") != std::string::npos) declared.clear();
-  return DecodeCharset(std::move(bytes), DeclaredCharset(declared));
-}
-
-std::vector<std::string> ConverterFor(std::string_view format) {
-  if (format == "pdf") return {"pdftotext", "-enc", "UTF-8", "-", "-"};
-  // Without --sandbox, a document could make pandoc read other files and URLs. Without raw_html, a wide
-  // table would become the word [TABLE], and without --standalone, the title would be lost.
-  return {"pandoc",       "--sandbox",  fmt::format("--from={}", format), "--to=plain+raw_html",
-          "--standalone", "--wrap=none"};
-}
-
-StatusOr<std::string> ConvertDocument(std::string bytes, std::string_view format,
-                                      const std::atomic<bool>& stops) {
-  if (format == "html") {
-    KV_ASSIGN_OR_RETURN(bytes, PageAsUtf8(std::move(bytes)));
+// Takes the marks out of a PDF's text.
+void FindPages(DocumentText* document) {
+  std::string text;
+  std::string_view rest = document->text;
+  for (size_t at = rest.find(kPageMark); at != std::string_view::npos;) {
+    rest.remove_prefix(at + kPageMark.size());
+    at = rest.find(kPageMark);
+    document->page_starts.push_back(static_cast<uint32_t>(text.size()));
+    text += TrimLeft(rest.substr(0, at));
   }
-  StatusOr<std::string> text = RunConverter(ConverterFor(format), bytes, stops);
-  if (!absl::IsNotFound(text.status())) return text;
-  return NotFound("{}; install the package {}", MessageOf(text.status()),
-                  format == "pdf" ? "poppler-utils" : "pandoc");
+  if (!document->page_starts.empty()) document->text = std::move(text);
 }
 
-// Editors export Markdown with pictures in base64, which cost thousands of tokens each.
-std::string WithoutPictures(std::string_view text) {
-  std::string rest;
-  for (size_t at = text.find("data:image/"); at != text.npos; at = text.find("data:image/")) {
-    rest += text.substr(0, at);
-    text.remove_prefix(std::min(text.find_first_of(")>\"' \n", at), text.size()));
-  }
-  return rest += text;
-}
-
-DocumentText TextFrom(std::string bytes, std::string_view format) {
-  if (format != "text") {
-    std::ranges::replace(bytes, '\f', '\n');  // Between the pages of a PDF.
-    std::erase(bytes, '\0');                  // For a glyph without a character.
-  }
+DocumentText TextFrom(std::string bytes, std::string_view format, std::string warning) {
   const StatusOr<std::string> whole = DecodeText(std::move(bytes), LineEnds::kUnify);
   if (!whole.ok()) return {.status = whole.status()};
-  std::string text = WithoutPictures(*whole);
-  if (!SearchWords(text, /*max_count=*/1).empty()) return {.text = std::move(text)};
-  return {.status = InvalidArgument("it has no text{}",
-                                    format == "pdf" ? "; a scan needs OCR first" : "")};
+  DocumentText document = {.text = WithoutPictures(*whole), .warning = std::move(warning)};
+  if (format == "pdf") FindPages(&document);
+  if (!SearchWords(document.text, /*max_count=*/1).empty()) return document;
+  return {.status = InvalidArgument("it has no text{}{}", document.warning.empty() ? "" : ": ",
+                                    document.warning)};
+}
+
+// The name says nothing of the programs' releases, so that the text is also found without them.
+std::string KeptName(const PromptFolder& kept, std::string_view format, std::string_view bytes) {
+  return kept.NameOfText(fmt::format("markdown of {}", format), bytes);
+}
+
+std::string KeptForm(const Conversion& conversion) {
+  return fmt::format("{}\n{}\n{}", conversion.edition, conversion.warning, conversion.markdown);
+}
+
+Conversion ConversionFrom(std::string_view kept_form) {
+  const auto take_line = [&kept_form] {
+    const std::string_view line = kept_form.substr(0, kept_form.find('\n'));
+    kept_form.remove_prefix(std::min(line.size() + 1, kept_form.size()));
+    return std::string(line);
+  };
+  Conversion conversion;
+  conversion.edition = take_line();
+  conversion.warning = take_line();
+  conversion.markdown = kept_form;
+  return conversion;
+}
+
+// Release 0.14.0 kept only a program's output, under the name of its command.
+std::optional<DocumentText> FindPlainText(const PromptFolder& kept, std::string_view format,
+                                          std::string_view bytes) {
+  const std::string name = kept.NameOfText(
+      format == "pdf"
+          ? "pdftotext -enc UTF-8 - -"
+          : fmt::format("pandoc --sandbox --from={} --to=plain+raw_html --standalone --wrap=none",
+                        format),
+      bytes);
+  std::optional<std::string> output = kept.Find(name);
+  if (!output.has_value()) return std::nullopt;
+  std::ranges::replace(*output, '\f', '\n');  // Between the pages of a PDF.
+  std::erase(*output, '\0');                  // For a glyph without a character.
+  DocumentText document = TextFrom(
+      *std::move(output), "text",
+      "Kvasir 0.14.0 has converted this text, which can have wrong numbers and hidden passages");
+  if (!document.status.ok()) return std::nullopt;
+  document.kept_name = name;
+  return document;
 }
 
 }  // namespace
@@ -94,33 +105,54 @@ Status CheckDocumentKind(std::string_view name) {
       "its kind is unknown; save it as .txt, .md, .pdf, .docx, .odt, .html or .epub");
 }
 
+DocumentReader::DocumentReader(const PromptFolder& kept) : kept_(kept) {
+  WorkFolder::EraseLeftovers();
+}
+
 DocumentText DocumentReader::Find(std::string_view name, std::string_view bytes) const {
   const std::string_view format = FormatOfDocument(name);
-  if (format == "text") return TextFrom(std::string(bytes), format);
-  const std::string kept_name = kept_.NameOfText(JoinTexts(ConverterFor(format), " "), bytes);
-  std::optional<std::string> kept = kept_.Find(kept_name);
-  if (!kept.has_value())
-    return {.status = NotFound("it is not converted yet"), .needs_conversion = true};
-  DocumentText text = TextFrom(*std::move(kept), format);
-  text.kept_name = kept_name;
-  return text;
+  if (format == "text") return TextFrom(std::string(bytes), format, "");
+  const std::string kept_name = KeptName(kept_, format, bytes);
+  if (const std::optional<std::string> kept_form = kept_.Find(kept_name)) {
+    Conversion conversion = ConversionFrom(*kept_form);
+    DocumentText document =
+        TextFrom(std::move(conversion.markdown), format, std::move(conversion.warning));
+    const StatusOr<std::string> edition = converters_.Edition(format, /*stops=*/false);
+    document.kept_name = kept_name;
+    document.needs_conversion = !edition.ok() || *edition != conversion.edition;
+    return document;
+  }
+  DocumentText document = FindPlainText(kept_, format, bytes)
+                              .value_or(DocumentText{NotFound("it is not converted yet")});
+  document.needs_conversion = true;
+  return document;
 }
 
 DocumentText DocumentReader::Convert(std::string_view name, std::string_view bytes,
                                      const std::atomic<bool>& stops) const {
   const std::string_view format = FormatOfDocument(name);
-  const StatusOr<std::string> converted = ConvertDocument(std::string(bytes), format, stops);
-  if (!converted.ok()) {
-    DocumentText failure = {.status = converted.status()};
-    failure.needs_conversion = failure.status.code() != StatusCode::kInvalidArgument;
-    if (absl::IsNotFound(failure.status))
-      failure.missing_package = format == "pdf" ? "poppler-utils" : "pandoc";
-    return failure;
+  const std::string kept_name = KeptName(kept_, format, bytes);
+  const StatusOr<Conversion> conversion = converters_.Convert(format, bytes, stops);
+  if (conversion.ok()) {
+    kept_.Keep(kept_name, KeptForm(*conversion));
+    DocumentText document = TextFrom(conversion->markdown, format, conversion->warning);
+    document.kept_name = kept_name;
+    return document;
   }
-  DocumentText text = TextFrom(*converted, format);
-  text.kept_name = kept_.NameOfText(JoinTexts(ConverterFor(format), " "), bytes);
-  kept_.Keep(text.kept_name, *converted);
-  return text;
+
+  const Status& fault = conversion.status();
+  DocumentText document = Find(name, bytes);
+  const bool is_of_earlier_release = document.kept_name != kept_name;
+  // That release gave an ODT file to the same pandoc, which misreads it.
+  const bool is_misread = is_of_earlier_release && format == "odt" && absl::IsUnimplemented(fault);
+  if (!document.status.ok() || is_misread) {
+    document = {.status = fault, .kept_name = document.kept_name};
+  } else if (is_of_earlier_release) {
+    document.warning += fmt::format("; it has no new text: {}", MessageOf(fault));
+  }
+  if (absl::IsNotFound(fault)) document.missing_package = converters_.MissingPackage(format, stops);
+  document.needs_conversion = !absl::IsInvalidArgument(fault);
+  return document;
 }
 
 StatusOr<std::string> ReadDocumentText(const DocumentFile& file, const std::atomic<bool>& stops,

@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "base/status.h"
+#include "library/convert/converters.h"
 #include "library/document_files.h"
 #include "library/prompt_folder.h"
 
@@ -34,19 +35,21 @@ struct DocumentText {
 class DocumentReader {
  public:
   // Converted texts are kept in `kept`, which must outlive this object.
-  explicit DocumentReader(const PromptFolder& kept) : kept_(kept) {}
+  // It erases the work folders that killed servers have left.
+  explicit DocumentReader(const PromptFolder& kept);
 
   // The text of a plain file, or a text that an earlier conversion of these bytes has kept. It waits
   // for the disk, but converts nothing. Without either, the status is kNotFound.
   DocumentText Find(std::string_view name, std::string_view bytes) const;
 
-  // Runs the converters until they end or `stops` is set, and keeps their text. After a fault that may
-  // pass, the result has the kept text, if there is one. REQUIRES: Find has set `needs_conversion`.
+  // Runs the converters until they end or `stops` is set, and keeps their text. After a fault,
+  // the result has the kept text, if there is one. REQUIRES: Find has set `needs_conversion`.
   DocumentText Convert(std::string_view name, std::string_view bytes,
                        const std::atomic<bool>& stops) const;
 
  private:
   const PromptFolder& kept_;
+  const Converters converters_;
 };
 
 // Reads the file, and finds or converts its text. REQUIRES: `file` has no problem.

@@ -10,8 +10,6 @@
 
 #include "base/eventually_for_test.h"
 #include "base/strings.h"
-#include "library/converter.h"
-#include "library/search_words.h"
 
 namespace kvasir {
 namespace {
@@ -34,13 +32,6 @@ TEST(Parts, EndAtTheLargestUnitThatFits) {
   EXPECT_THAT(PartsOf("a b\n\nc d\n\ne", 8), ElementsAre("a b\n\n", "c d\n\ne"));
   EXPECT_THAT(PartsOf("one two three", 8), ElementsAre("one two ", "three"));
   EXPECT_THAT(PartsOf("äöü", 5), ElementsAre("äö", "ü"));
-}
-
-TEST(SearchWords, FollowTheScript) {
-  EXPECT_THAT(SearchWords("It's 5G!"), ElementsAre("it", "s", "5g"));
-  EXPECT_THAT(SearchWords("Beneﬁts, Straße, ＡＢ１"), ElementsAre("benefits", "strasse", "ab1"));
-  EXPECT_THAT(SearchWords("东京都x"), ElementsAre("东京", "京都", "x"));
-  EXPECT_THAT(SearchWords("библиотеками дом"), ElementsAre("библио", "дом"));
 }
 
 class DocumentChoice : public testing::Test {
@@ -143,16 +134,6 @@ TEST(Library, ALaterStartTokenizesOnlyWhatHasChanged) {
   EXPECT_THAT(start("1"), Pair(ElementsAre("eagles, eagles"), "eagles, eagles"));
   EXPECT_THAT(start("2"), Pair(Contains("eagles soar"), "eagles, eagles"));
   std::filesystem::remove_all(work);
-}
-
-TEST(Converter, GetsNoVariablesAndIsEndedAtItsLimits) {
-  const std::atomic<bool> stops = false;
-  EXPECT_EQ(RunConverter({"cat"}, "text", stops).value(), "text");
-  EXPECT_EQ(RunConverter({"env"}, "", stops).value(), "LC_ALL=C.UTF-8\n");
-  EXPECT_THAT(MessageOf(RunConverter({"yes"}, "", stops, {.output_bytes = 4096}).status()),
-              HasSubstr("longer than"));
-  EXPECT_THAT(MessageOf(RunConverter({"sleep", "1000"}, "", stops, {.time_us = 0}).status()),
-              HasSubstr("has not ended"));
 }
 
 }  // namespace

@@ -1,7 +1,6 @@
 #include "wire/child_process.h"
 
 #include <fcntl.h>
-#include <spawn.h>
 #include <sys/mman.h>
 #include <sys/socket.h>
 #include <sys/wait.h>
@@ -11,9 +10,10 @@
 #include <cerrno>
 #include <csignal>
 #include <cstring>
+#include <utility>
 #include <vector>
 
-#include "io/spawn_files.h"
+#include "io/spawn.h"
 
 namespace kvasir {
 namespace {
@@ -36,36 +36,21 @@ StatusOr<std::unique_ptr<ChildProcess>> ChildProcess::Start(std::string name,
     return Internal("cannot start a process: {}", std::strerror(errno));
   }
   const Descriptor own(ends[0]), other(ends[1]);
-  // Above the numbers that they get in the child, so that one does not replace the other.
-  const Descriptor socket(::fcntl(other.get(), F_DUPFD_CLOEXEC, kInstructionsFile + 1));
-  const Descriptor pins(::fcntl(pins_file, F_DUPFD_CLOEXEC, kInstructionsFile + 1));
   const Descriptor told(FileInMemory(instructions));
-  posix_spawn_file_actions_t files;
-  ::posix_spawn_file_actions_init(&files);
-  const bool has_files =
-      ::posix_spawn_file_actions_adddup2(&files, socket.get(), kParentSocket) == 0 &&
-      ::posix_spawn_file_actions_adddup2(&files, pins.get(), kPinsFile) == 0 &&
-      ::posix_spawn_file_actions_adddup2(&files, told.get(), kInstructionsFile) == 0 &&
-      CloseInChildFrom(kInstructionsFile + 1, &files);
+  std::vector<std::string> variables = OwnVariables();
+  variables.insert(variables.begin(),
+                   fmt::format("{}=/proc/self/fd/{}", kParentVariable, kInstructionsFile));
+  static_assert(kParentSocket == 3 && kPinsFile == 4);
   // In a group of its own, so that Ctrl-C reaches only the parent, which first completes its requests.
-  posix_spawnattr_t attributes;
-  ::posix_spawnattr_init(&attributes);
-  ::posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP);
-
-  std::string program = "kvasir", command = "serve";
-  std::string variable = fmt::format("{}=/proc/self/fd/{}", kParentVariable, kInstructionsFile);
-  const std::array<char*, 4> arguments = {program.data(), command.data(), name.data(), nullptr};
-  std::vector<char*> environment = {variable.data()};
-  for (char** each = environ; *each != nullptr; ++each) environment.push_back(*each);
-  environment.push_back(nullptr);
-  pid_t id = 0;
-  const int error = has_files ? ::posix_spawn(&id, "/proc/self/exe", &files, &attributes,
-                                              arguments.data(), environment.data())
-                              : EMFILE;
-  ::posix_spawnattr_destroy(&attributes);
-  ::posix_spawn_file_actions_destroy(&files);
-  if (error != 0) return Internal("cannot start a process: {}", std::strerror(error));
-  return std::make_unique<ChildProcess>(id, ::fcntl(own.get(), F_DUPFD_CLOEXEC, 0));
+  const StatusOr<pid_t> id =
+      Spawn({.program = "/proc/self/exe",
+             .arguments = {"kvasir", "serve", std::move(name)},
+             .variables = std::move(variables),
+             .files = {kSameFile, kSameFile, kSameFile, other.get(), pins_file, told.get()},
+             .has_own_group = true,
+             .keeps_signals = true});
+  if (!id.ok()) return Internal("cannot start a process: {}", MessageOf(id.status()));
+  return std::make_unique<ChildProcess>(*id, ::fcntl(own.get(), F_DUPFD_CLOEXEC, 0));
 }
 
 ChildProcess::~ChildProcess() {

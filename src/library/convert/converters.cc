@@ -1,0 +1,81 @@
+#include "library/convert/converters.h"
+
+#include <utility>
+#include <vector>
+
+#include "base/control_characters.h"
+#include "base/strings.h"
+#include "library/convert/html_charset.h"
+#include "library/convert/markdown.h"
+#include "library/convert/odt_file.h"
+#include "library/convert/pdf_pages.h"
+#include "library/convert/word_file.h"
+
+namespace kvasir {
+namespace {
+
+// Raise it when a change in this folder gives files other texts.
+constexpr int kStepsEdition = 1;
+
+// The input for pandoc.
+StatusOr<Converted> Prepared(std::string_view format, std::string_view bytes,
+                             const ProgramRelease& pandoc) {
+  if (format == "docx") return PlainWordFile(bytes);
+  if (format == "epub") return Converted{std::string(bytes)};
+  KV_ASSIGN_OR_RETURN(std::string prepared, format == "odt" ? PlainOdtFile(bytes, pandoc)
+                                                            : PageAsUtf8(std::string(bytes)));
+  return Converted{std::move(prepared)};
+}
+
+void AddComplaints(const ConverterProgram& program, std::string_view complaints,
+                   std::vector<std::string>* warnings, Conversion* conversion) {
+  if (complaints.empty()) return;
+  warnings->push_back(fmt::format("{} says: {}", program.name, complaints));
+  conversion->edition.clear();
+}
+
+}  // namespace
+
+StatusOr<std::string> Converters::Edition(std::string_view format,
+                                          const std::atomic<bool>& stops) const {
+  std::string edition = std::to_string(kStepsEdition);
+  if (format == "pdf") {
+    KV_ASSIGN_OR_RETURN(const ProgramRelease mupdf, mupdf_.Release(stops));
+    edition += ", " + mupdf.Name();
+  }
+  KV_ASSIGN_OR_RETURN(const ProgramRelease pandoc, pandoc_.Release(stops));
+  return fmt::format("{}, {}", edition, pandoc.Name());
+}
+
+std::string Converters::MissingPackage(std::string_view format,
+                                       const std::atomic<bool>& stops) const {
+  if (format == "pdf" && absl::IsNotFound(mupdf_.Release(stops).status()))
+    return kMupdf.debian_package;
+  return absl::IsNotFound(pandoc_.Release(stops).status()) ? kPandoc.debian_package : "";
+}
+
+StatusOr<Conversion> Converters::Convert(std::string_view format, std::string_view bytes,
+                                         const std::atomic<bool>& stops) const {
+  Conversion conversion;
+  KV_ASSIGN_OR_RETURN(conversion.edition, Edition(format, stops));
+  KV_ASSIGN_OR_RETURN(const ProgramRelease pandoc, pandoc_.Release(stops));
+  std::vector<std::string> warnings;
+  Converted markdown;
+  if (format == "pdf") {
+    KV_ASSIGN_OR_RETURN(const ProgramRelease mupdf, mupdf_.Release(stops));
+    KV_ASSIGN_OR_RETURN(const PdfPages pdf, ReadPdfPages(bytes, mupdf, stops));
+    KV_ASSIGN_OR_RETURN(markdown, MarkdownOfPages(pdf.pages, pandoc, stops));
+    warnings = pdf.omissions;
+    AddComplaints(kMupdf, pdf.complaints, &warnings, &conversion);
+  } else {
+    KV_ASSIGN_OR_RETURN(const Converted input, Prepared(format, bytes, pandoc));
+    KV_ASSIGN_OR_RETURN(markdown, MarkdownOf(input.text, format, pandoc, stops));
+    warnings = input.omissions;
+  }
+  AddComplaints(kPandoc, markdown.complaints, &warnings, &conversion);
+  conversion.markdown = std::move(markdown.text);
+  conversion.warning = WithEscapedControls(JoinTexts(warnings, "; "));
+  return conversion;
+}
+
+}  // namespace kvasir

@@ -1,0 +1,43 @@
+// Converters: the steps from each format of documents to Markdown, and the programs that they need.
+// A format is "pdf", "docx", "odt", "html" or "epub". Thread: any, also several at once.
+#ifndef KVASIR_LIBRARY_CONVERT_CONVERTERS_H_
+#define KVASIR_LIBRARY_CONVERT_CONVERTERS_H_
+
+#include <atomic>
+#include <string>
+#include <string_view>
+
+#include "base/status.h"
+#include "library/convert/installed_program.h"
+
+namespace kvasir {
+
+struct Conversion {
+  std::string markdown;  // That of a PDF has kPageMark before each page.
+  std::string warning;   // One line: the programs' complaints, and what else the text lacks.
+  // As from Converters::Edition. Empty after a complaint, because another try may go better.
+  std::string edition;
+};
+
+class Converters {
+ public:
+  // Changes whenever a file of this format may get another text, as with a new release of a program.
+  // Errors are those of InstalledProgram::Release.
+  StatusOr<std::string> Edition(std::string_view format, const std::atomic<bool>& stops) const;
+
+  // Debian's package of a missing program that this format needs. Otherwise empty.
+  std::string MissingPackage(std::string_view format, const std::atomic<bool>& stops) const;
+
+  // kInvalidArgument: the fault is in the file. kUnimplemented: a program is too old for it.
+  // kNotFound: a program is missing. All but the first may pass.
+  StatusOr<Conversion> Convert(std::string_view format, std::string_view bytes,
+                               const std::atomic<bool>& stops) const;
+
+ private:
+  const InstalledProgram mupdf_{kMupdf};
+  const InstalledProgram pandoc_{kPandoc};
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_LIBRARY_CONVERT_CONVERTERS_H_

@@ -1,0 +1,114 @@
+#include "library/convert/markdown.h"
+
+#include <algorithm>
+#include <cctype>
+#include <utility>
+#include <vector>
+
+#include "base/strings.h"
+
+namespace kvasir {
+namespace {
+
+constexpr std::string_view kAlphanumerics =
+    "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
+
+StatusOr<Converted> RunPandoc(std::string_view bytes, std::string_view format, bool has_title,
+                              const ProgramRelease& pandoc, const std::atomic<bool>& stops) {
+  // With native_divs, pandoc would keep only a page's <main>.
+  const bool is_html = format == "html" || format == "epub";
+  // Without --sandbox, a document could make pandoc read other files and URLs.
+  std::vector<std::string> command = {
+      kPandoc.command, "--sandbox", "--wrap=none", "--to=gfm",
+      fmt::format("--from={}{}", format, is_html ? "-native_divs-native_spans" : "")};
+  if (has_title) command.emplace_back("--standalone");
+  StatusOr<Converted> converted = RunConverter(command, bytes, stops);
+  if (absl::IsUnimplemented(converted.status()))
+    return Unimplemented("{}; it is {}, so {}", MessageOf(converted.status()), pandoc.Name(),
+                         pandoc.HowToUpgrade());
+  if (converted.ok()) std::erase(converted->text, '\0');
+  return converted;
+}
+
+// REQUIRES: each backslash is an escape, as in Markdown without code and formulas.
+std::string WithoutEscapes(std::string_view markdown) {
+  std::string text;
+  for (size_t at = 0; at < markdown.size(); ++at) {
+    if (markdown[at] == '\\' && at + 1 < markdown.size()) ++at;
+    text += markdown[at];
+  }
+  return text;
+}
+
+// pandoc writes a paragraph's "2." as "2\.", and "(a)" as "\(a\)", so that they begin no list.
+std::string WithPlainLabels(std::string_view markdown) {
+  std::string text;
+  for (std::string_view line : SplitList(markdown, '\n')) {
+    const std::string_view word = line.substr(0, line.find(' '));
+    const size_t end = word.find_first_not_of(kAlphanumerics, word.starts_with("\\(") ? 2 : 0);
+    if (end != std::string_view::npos && end > 0 &&
+        (word.substr(end) == "\\." || word.substr(end) == "\\)")) {
+      text += WithoutEscapes(word);
+      line.remove_prefix(word.size());
+    }
+    text.append(line).push_back('\n');
+  }
+  text.pop_back();
+  return text;
+}
+
+}  // namespace
+
+StatusOr<Converted> MarkdownOf(std::string_view bytes, std::string_view format,
+                               const ProgramRelease& pandoc, const std::atomic<bool>& stops) {
+  KV_ASSIGN_OR_RETURN(Converted converted,
+                      RunPandoc(bytes, format, /*has_title=*/true, pandoc, stops));
+  converted.text = WithPlainLabels(converted.text);
+  return converted;
+}
+
+StatusOr<Converted> MarkdownOfPages(std::span<const std::string> pages,
+                                    const ProgramRelease& pandoc, const std::atomic<bool>& stops) {
+  // pandoc needs several hundred times its input in memory, so a long book goes in pieces.
+  constexpr size_t kPieceBytes = size_t{512} << 10;
+  Converted whole;
+  while (!pages.empty()) {
+    std::string html;
+    for (; !pages.empty() && html.size() < kPieceBytes; pages = pages.subspan(1))
+      html += fmt::format("<p>{}</p>{}", kPageMark, pages.front());
+    KV_ASSIGN_OR_RETURN(Converted piece,
+                        RunPandoc(html, "html", /*has_title=*/false, pandoc, stops));
+    if (!whole.text.empty()) whole.text += '\n';
+    whole.text += WithoutEscapes(piece.text);
+    if (whole.complaints.empty()) whole.complaints = std::move(piece.complaints);
+  }
+  return whole;
+}
+
+std::string WithoutPictures(std::string_view text) {
+  constexpr std::string_view kStart = "data:image/", kEncoding = ";base64,";
+  constexpr size_t kMaxTypeBytes = 64, kMaxWordBytes = 64;
+  const auto is_base64 = [](unsigned char c) {
+    return std::isalnum(c) != 0 || c == '+' || c == '/' || c == '=';
+  };
+  std::string rest;
+  for (size_t at = text.find(kStart); at != std::string_view::npos; at = text.find(kStart)) {
+    rest += text.substr(0, at);
+    text.remove_prefix(at);
+    const std::string_view head = text.substr(0, kStart.size() + kMaxTypeBytes);
+    const size_t encoding_at = head.substr(0, head.find_first_of(" \n")).find(kEncoding);
+    const std::string_view data =
+        encoding_at == std::string_view::npos ? "" : text.substr(encoding_at + kEncoding.size());
+    const auto data_bytes =
+        static_cast<size_t>(std::ranges::find_if_not(data, is_base64) - data.begin());
+    // Prose may name such an address, and go on with a word.
+    const bool is_address = rest.ends_with("](") || rest.ends_with("=\"") ||
+                            rest.ends_with("]: ") || rest.ends_with("]: <");
+    const bool is_picture = data_bytes > (is_address ? 0 : kMaxWordBytes);
+    if (!is_picture) rest += kStart;
+    text = is_picture ? data.substr(data_bytes) : text.substr(kStart.size());
+  }
+  return rest += text;
+}
+
+}  // namespace kvasir
