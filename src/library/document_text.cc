@@ -50,7 +50,7 @@ DocumentText TextFrom(std::string bytes, std::string_view format, std::string wa
   DocumentText document = {.text = WithoutPictures(*whole), .warning = std::move(warning)};
   if (format == "pdf") FindPages(&document);
   if (!SearchWords(document.text, /*max_count=*/1).empty()) return document;
-  return {.status = InvalidArgument("it has no text{}{}", document.warning.empty() ? "" : ": ",
+  return {.status = InvalidArgument("it has no text{}{}", document.warning.empty() ? "" : "; ",
                                     document.warning)};
 }
 

@@ -72,19 +72,26 @@ StatusOr<int> AwaitConverter(pid_t process, const std::atomic<bool>& stops, Time
   return status;
 }
 
+// Complaints about colour profiles, captions in other languages and formulas that stay in TeX.
+bool IsHarmlessComplaint(std::string_view line) {
+  constexpr std::string_view kMarks[] = {"ICC ", "translation", "Could not convert TeX math"};
+  return std::ranges::any_of(
+      kMarks, [line](std::string_view mark) { return line.find(mark) != std::string_view::npos; });
+}
+
 // The different lines of a program's standard error, without a backtrace. After a failure, warnings
 // would only hide the cause.
 std::string Complaints(std::string_view said, bool has_failed) {
   constexpr size_t kMaxLines = 3, kMaxLineBytes = 200;
   std::vector<std::string> lines;
-  for (const std::string_view whole : TrimmedLines(said)) {
+  bool is_left_out = false;
+  for (const std::string_view whole : SplitWords(said, "\n")) {
     if (whole.find("CallStack") != std::string_view::npos) break;
-    const std::string line = RepairUtf8(whole.substr(0, kMaxLineBytes));
+    const std::string line = RepairUtf8(Trim(whole).substr(0, kMaxLineBytes));
     const bool is_warning = line.starts_with("warning:") || line.starts_with("[WARNING]");
-    // MuPDF complains about colour profiles, which change no text.
-    const bool is_harmless = line.find("ICC ") != std::string::npos;
-    if (line.empty() || is_harmless || (has_failed && is_warning)) continue;
-    if (std::ranges::count(lines, line) > 0) continue;
+    const bool continues_message = whole.starts_with(' ');
+    if (!continues_message) is_left_out = IsHarmlessComplaint(line) || (has_failed && is_warning);
+    if (is_left_out || line.empty() || std::ranges::count(lines, line) > 0) continue;
     // The last line stays, because it may be the one that has ended the program.
     if (lines.size() == kMaxLines) lines.pop_back();
     lines.push_back(line);

@@ -12,14 +12,17 @@
 namespace kvasir {
 namespace {
 
-// The elements with text within a paragraph that old releases of pandoc read. All others are fields.
-constexpr std::string_view kElementsOfOldPandoc[] = {"text:span",
-                                                     "text:a",
-                                                     "text:note",
-                                                     "text:sequence",
-                                                     "text:bookmark-ref",
-                                                     "text:reference-ref",
-                                                     "text:bibliography-mark"};
+// Within a paragraph, all other elements with content are fields. pandoc reads these, or rightly drops them.
+constexpr std::string_view kInlineElements[] = {"text:span",
+                                                "text:a",
+                                                "text:note",
+                                                "text:sequence",
+                                                "text:bookmark-ref",
+                                                "text:reference-ref",
+                                                "text:bibliography-mark",
+                                                "text:number",
+                                                "text:script",
+                                                "text:ruby-text"};
 
 bool IsOdtParagraph(std::string_view name) { return name == "text:p" || name == "text:h"; }
 
@@ -27,7 +30,7 @@ bool IsOdtField(pugi::xml_node element) {
   const std::string_view name = element.name(), parent = element.parent().name();
   const bool is_inline = IsOdtParagraph(parent) || parent == "text:span" || parent == "text:a";
   return is_inline && name.starts_with("text:") && !element.first_child().empty() &&
-         std::ranges::count(kElementsOfOldPandoc, name) == 0;
+         std::ranges::count(kInlineElements, name) == 0;
 }
 
 // Empty if an old pandoc reads everything.
@@ -45,7 +48,7 @@ std::string_view WhatOldPandocMisreads(pugi::xml_node body) {
 
 struct OdtStyles {
   std::set<std::string> hidden;
-  // The list styles and their levels that show a bullet, or only their own number in digits.
+  // The list styles and their levels that show only their own number, in digits.
   std::set<std::pair<std::string, int>> plain_levels;
 };
 
@@ -88,31 +91,56 @@ bool CountsPlainly(pugi::xml_node list) {
   return std::all_of(list.begin(), list.end(), is_plain);
 }
 
-// `list_style` and `level` are those of the list around `parent`.
-void MakeOdtPlain(pugi::xml_node parent, const OdtStyles& styles, const std::string& list_style,
-                  int level) {
+// Where an element lies.
+struct OdtPlace {
+  std::string list_style = {};
+  int list_level = 0;
+  pugi::xml_node paragraph = {};  // Or the outermost drawing, if that lies in no paragraph.
+};
+
+bool IsOdtHidden(pugi::xml_node element, const OdtStyles& styles) {
+  const std::string_view name = element.name();
+  if (name == "text:span" || IsOdtParagraph(name))
+    return styles.hidden.contains(element.attribute("text:style-name").value());
+  return std::string_view(element.attribute("text:display").value()) == "none" ||
+         element.attribute("text:is-hidden").as_bool();
+}
+
+// pandoc gives bullets to a list whose style it does not know.
+void ChooseListStyle(pugi::xml_node list, const OdtStyles& styles, OdtPlace* place) {
+  constexpr size_t kMaxStyleBytes = 200;
+  const std::string_view own_style = list.attribute("text:style-name").value();
+  if (!own_style.empty()) place->list_style = own_style.substr(0, kMaxStyleBytes);
+  ++place->list_level;
+  const bool keeps_numbers =
+      styles.plain_levels.contains({place->list_style, place->list_level}) && CountsPlainly(list);
+  list.remove_attribute("text:style-name");
+  list.append_attribute("text:style-name") =
+      keeps_numbers ? place->list_style.c_str() : "without numbers";
+}
+
+void MakeOdtPlain(pugi::xml_node parent, const OdtStyles& styles, const OdtPlace& place) {
+  const bool is_drawing = std::string_view(parent.name()).starts_with("draw:");
   for (pugi::xml_node next = parent.first_child(); !next.empty();) {
     pugi::xml_node child = std::exchange(next, next.next_sibling());
     const std::string_view name = child.name();
-    const std::string style = child.attribute("text:style-name").value();
-    const bool is_hidden =
-        std::string_view(child.attribute("text:display").value()) == "none" ||
-        child.attribute("text:is-hidden").as_bool() ||
-        (styles.hidden.contains(style) && (name == "text:span" || IsOdtParagraph(name)));
-    if (is_hidden) {
+    if (name == "draw:image" || IsOdtHidden(child, styles)) {
       parent.remove_child(child);
-    } else if (name == "text:list") {
-      const std::string& own_style = style.empty() ? list_style : style;
-      const bool keeps_numbers =
-          styles.plain_levels.contains({own_style, level + 1}) && CountsPlainly(child);
-      // pandoc gives bullets to a list whose style it does not know.
-      child.remove_attribute("text:style-name");
-      child.append_attribute("text:style-name") =
-          keeps_numbers ? own_style.c_str() : "without numbers";
-      MakeOdtPlain(child, styles, own_style, level + 1);
-    } else {
-      MakeOdtPlain(child, styles, list_style, level);
+      continue;
     }
+    // pandoc drops the text of frames and shapes, and some fields in every release.
+    const bool leaves_drawing = is_drawing && (name.starts_with("text:") || name == "table:table");
+    if (leaves_drawing) place.paragraph.parent().insert_move_before(child, place.paragraph);
+    OdtPlace within = place;
+    if (leaves_drawing) within.paragraph = {};
+    if (IsOdtParagraph(name) || (name.starts_with("draw:") && place.paragraph.empty()))
+      within.paragraph = child;
+    if (name == "text:list") {
+      ChooseListStyle(child, styles, &within);
+    } else if (IsOdtField(child)) {
+      child.set_name("text:span");
+    }
+    MakeOdtPlain(child, styles, within);
   }
 }
 
@@ -131,7 +159,7 @@ StatusOr<std::string> PlainOdtFile(std::string_view odt, const ProgramRelease& p
   OdtStyles styles;
   AddOdtStyles(common_styles.child("office:styles"), &styles);
   AddOdtStyles(content.child("office:automatic-styles"), &styles);
-  MakeOdtPlain(body, styles, "", 0);
+  MakeOdtPlain(body, styles, {});
   return archive->Save();
 }
 

@@ -1,5 +1,6 @@
-// Prepares an ODT file for pandoc: hidden text goes, and a clause keeps its number only where pandoc
-// would write the true one. Thread: any. Cost: linear. Source: OpenDocument 1.3, part 3.
+// Prepares an ODT file for pandoc: hidden text and pictures go, fields and frames become ordinary text,
+// and a clause keeps its number only where pandoc would write the true one.
+// Thread: any. Cost: linear. Source: OpenDocument 1.3, part 3.
 #ifndef KVASIR_LIBRARY_CONVERT_ODT_FILE_H_
 #define KVASIR_LIBRARY_CONVERT_ODT_FILE_H_
 

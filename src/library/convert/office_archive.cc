@@ -13,7 +13,7 @@ namespace kvasir {
 namespace {
 
 // pandoc could not read more within its memory.
-constexpr size_t kMaxXmlBytes = size_t{64} << 20;
+constexpr size_t kMaxXmlBytes = size_t{64} << 20, kMaxXmlTags = 4'000'000;
 constexpr int kMaxXmlDepth = 256;
 
 // By the end of the namespace's name.
@@ -69,23 +69,53 @@ void UseUsualPrefixes(const std::vector<pugi::xml_node>& elements) {
   }
 }
 
+using ZipSource = std::unique_ptr<zip_source_t, void (*)(zip_source_t*)>;
+
+// The archive shares the source with the caller. Null on failure.
+zip_t* OpenZip(const ZipSource& source, int flags) {
+  zip_t* const archive = zip_open_from_source(source.get(), flags, nullptr);
+  if (archive != nullptr) zip_source_keep(source.get());
+  return archive;
+}
+
+// It writes a new archive, because libzip 1.7 frees the caller's buffer after changing one in memory.
+StatusOr<std::string> Zipped(const std::map<std::string, std::string>& files) {
+  const ZipSource whole(zip_source_buffer_create(nullptr, 0, /*freep=*/0, nullptr),
+                        zip_source_free);
+  zip_t* const archive = OpenZip(whole, ZIP_TRUNCATE);
+  const auto add = [archive](const auto& file) {
+    zip_source_t* const source =
+        zip_source_buffer(archive, file.second.data(), file.second.size(), /*freep=*/0);
+    const zip_int64_t index = zip_file_add(archive, file.first.c_str(), source, 0);
+    if (index < 0) zip_source_free(source);
+    return index >= 0 && zip_set_file_compression(archive, static_cast<zip_uint64_t>(index),
+                                                  ZIP_CM_STORE, 0) == 0;
+  };
+  if (archive == nullptr || !std::ranges::all_of(files, add) || zip_close(archive) != 0) {
+    zip_discard(archive);
+    return InvalidArgument("its parts cannot be packed again");
+  }
+  zip_stat_t status = {};
+  zip_source_stat(whole.get(), &status);
+  std::string bytes(status.size, '\0');
+  zip_source_open(whole.get());
+  if (zip_source_read(whole.get(), bytes.data(), bytes.size()) == std::ssize(bytes)) return bytes;
+  return InvalidArgument("its parts cannot be packed again");
+}
+
 }  // namespace
 
 StatusOr<std::unique_ptr<OfficeArchive>> OfficeArchive::Open(std::string_view bytes) {
+  const ZipSource file(zip_source_buffer_create(bytes.data(), bytes.size(), /*freep=*/0, nullptr),
+                       zip_source_free);
   std::unique_ptr<OfficeArchive> opened(new OfficeArchive());
-  opened->file_ = zip_source_buffer_create(bytes.data(), bytes.size(), /*freep=*/0, nullptr);
-  opened->archive_ = zip_open_from_source(opened->file_, 0, nullptr);
-  if (opened->archive_ == nullptr)
-    return InvalidArgument(
-        "it is damaged, has a password, or is of another kind than its extension says");
-  zip_source_keep(opened->file_);
-  return opened;
+  opened->archive_ = OpenZip(file, ZIP_RDONLY);
+  if (opened->archive_ != nullptr) return opened;
+  return InvalidArgument(
+      "it is damaged, has a password, or is of another kind than its extension says");
 }
 
-OfficeArchive::~OfficeArchive() {
-  zip_discard(archive_);
-  zip_source_free(file_);
-}
+OfficeArchive::~OfficeArchive() { zip_discard(archive_); }
 
 StatusOr<std::string> OfficeArchive::Unpack(const std::string& name) {
   const std::unique_ptr<zip_file_t, int (*)(zip_file_t*)> file(zip_fopen(archive_, name.c_str(), 0),
@@ -96,9 +126,12 @@ StatusOr<std::string> OfficeArchive::Unpack(const std::string& name) {
         file == nullptr ? -1 : zip_fread(file.get(), piece.data(), piece.size());
     if (count < 0) return InvalidArgument("its part {} is damaged, or has a password", name);
     if (count == 0) return bytes;
+    tag_count_ += static_cast<size_t>(std::count(piece.begin(), piece.begin() + count, '<'));
     unpacked_bytes_ += static_cast<size_t>(count);
-    if (unpacked_bytes_ > kMaxXmlBytes)
-      return InvalidArgument("it has more than {} of XML; divide it", ShownBytes(kMaxXmlBytes));
+    if (unpacked_bytes_ > kMaxXmlBytes || tag_count_ > kMaxXmlTags) {
+      return InvalidArgument("its XML has more than {} or {} tags; divide it",
+                             ShownBytes(kMaxXmlBytes), kMaxXmlTags);
+    }
     bytes.append(piece, 0, static_cast<size_t>(count));
   }
 }
@@ -122,29 +155,20 @@ StatusOr<pugi::xml_node> OfficeArchive::Part(const std::string& name) {
 }
 
 StatusOr<std::string> OfficeArchive::Save() {
-  std::vector<std::string> texts;  // libzip reads them when the archive is closed.
-  texts.reserve(parts_.size());
+  std::map<std::string, std::string> files;
   for (const auto& [name, document] : parts_) {
     std::ostringstream xml;
     document->save(xml, "", pugi::format_raw, pugi::encoding_utf8);
-    const std::string& text = texts.emplace_back(std::move(xml).str());
-    zip_source_t* const source = zip_source_buffer(archive_, text.data(), text.size(), /*freep=*/0);
-    const zip_int64_t index = zip_file_add(archive_, name.c_str(), source, ZIP_FL_OVERWRITE);
-    if (index < 0) {
-      zip_source_free(source);
-      return InvalidArgument("it is damaged: {}", zip_strerror(archive_));
-    }
-    zip_set_file_compression(archive_, static_cast<zip_uint64_t>(index), ZIP_CM_STORE, 0);
+    files[name] = std::move(xml).str();
   }
-  if (zip_close(archive_) != 0) return InvalidArgument("it is damaged: {}", zip_strerror(archive_));
-  archive_ = nullptr;
-  zip_stat_t status = {};
-  zip_source_stat(file_, &status);
-  std::string bytes(status.size, '\0');
-  if (zip_source_open(file_) != 0 ||
-      zip_source_read(file_, bytes.data(), bytes.size()) != std::ssize(bytes))
-    return InvalidArgument("it is damaged: {}", zip_error_strerror(zip_source_error(file_)));
-  return bytes;
+  for (zip_int64_t index = 0; index < zip_get_num_entries(archive_, 0); ++index) {
+    const char* const entry = zip_get_name(archive_, static_cast<zip_uint64_t>(index), 0);
+    const std::string name = entry == nullptr ? "" : entry;
+    const bool is_needed = name.ends_with(".xml") || name.ends_with(".rels") || name == "mimetype";
+    if (!is_needed || files.contains(name)) continue;
+    KV_ASSIGN_OR_RETURN(files[name], Unpack(name));
+  }
+  return Zipped(files);
 }
 
 std::vector<pugi::xml_node> ElementsBelow(pugi::xml_node root) {

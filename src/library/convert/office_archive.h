@@ -14,7 +14,6 @@
 #include "base/status.h"
 
 struct zip;
-struct zip_source;
 
 namespace pugi {
 class xml_document;
@@ -35,17 +34,17 @@ class OfficeArchive {
   // usual prefixes, such as "w" and "text". A function may recurse over it.
   StatusOr<pugi::xml_node> Part(const std::string& name);
 
-  // The zip file, with the parts as they are now. Nothing may be called afterwards.
+  // A zip file of the XML parts as they are now, without the pictures.
   StatusOr<std::string> Save();
 
  private:
   OfficeArchive() = default;
   StatusOr<std::string> Unpack(const std::string& name);
 
-  zip_source* file_ = nullptr;
   zip* archive_ = nullptr;
   std::map<std::string, std::unique_ptr<pugi::xml_document>> parts_;
   size_t unpacked_bytes_ = 0;
+  size_t tag_count_ = 0;
 };
 
 // The elements below `root`, in the order of the text.

@@ -77,7 +77,8 @@ LeadingMarks FindLeadingMarks(std::string_view html) {
   constexpr std::string_view kSizeKey = "font-size:";
   LeadingMarks marks;
   double size = 0, leading_size = 0;
-  bool is_leading = false;  // So far, the line has only digits of one size, and commas between them.
+  bool is_leading =
+      false;  // So far, the line has only digits of one size, and commas between them.
   std::vector<size_t> leading_digits;
   for (MupdfMarkup markup(html); markup.Next();) {
     const std::string_view piece = markup.piece();
@@ -173,6 +174,7 @@ std::string WarningOfEmptyPages(const std::vector<bool>& has_text) {
   }
   const size_t count = numbers.size();
   if (count == 0) return "";
+  if (count == has_text.size()) return "a scan needs OCR first";
   if (count == 1)
     return fmt::format("page {} has no text; a scan needs OCR first", numbers.front());
   numbers.resize(std::min(count, kMaxNamedPages));

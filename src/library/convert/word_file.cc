@@ -64,32 +64,42 @@ void RemoveWrappers(pugi::xml_node parent) {
   }
 }
 
-// Old releases of pandoc move the cells of a late row to the left, and drop those beyond the grid.
+constexpr int kMaxColumns = 63;  // As in Word.
+
+void MakeGap(pugi::xml_node cell, int column_count) {
+  cell.append_child("w:tcPr").append_child("w:gridSpan").append_attribute("w:val") = column_count;
+  cell.append_child("w:p");
+}
+
+int ColumnCountOf(pugi::xml_node row) {
+  int count = 0;
+  for (const pugi::xml_node cell : row.children("w:tc"))
+    count += std::clamp(WordNumber(cell.child("w:tcPr"), "w:gridSpan").value_or(1), 1, kMaxColumns);
+  return count;
+}
+
+// Releases of pandoc shift the cells of a late row, and drop those beyond the grid or the first row.
 void CompleteGrid(pugi::xml_node table) {
-  constexpr int kMaxColumns = 63;  // As in Word.
   int column_count = 0;
   bool has_merged_rows = false;
   for (pugi::xml_node row : table.children("w:tr")) {
     pugi::xml_node properties = row.child("w:trPr");
-    const int late_count =
-        std::clamp(WordNumber(properties, "w:gridBefore").value_or(0), 0, kMaxColumns);
+    const int late_count = WordNumber(properties, "w:gridBefore").value_or(0);
     properties.remove_child("w:gridBefore");
-    if (late_count > 0) {
-      pugi::xml_node gap = row.insert_child_after("w:tc", properties);
-      gap.append_child("w:tcPr").append_child("w:gridSpan").append_attribute("w:val") = late_count;
-      gap.append_child("w:p");
-    }
-    int count = 0;
-    for (const pugi::xml_node cell : row.children("w:tc")) {
-      count +=
-          std::clamp(WordNumber(cell.child("w:tcPr"), "w:gridSpan").value_or(1), 1, kMaxColumns);
+    if (late_count > 0)
+      MakeGap(row.insert_child_after("w:tc", properties), std::min(late_count, kMaxColumns));
+    column_count = std::max(column_count, ColumnCountOf(row));
+    for (const pugi::xml_node cell : row.children("w:tc"))
       has_merged_rows |= !cell.child("w:tcPr").child("w:vMerge").empty();
-    }
-    column_count = std::max(column_count, count);
+  }
+  for (pugi::xml_node row : table.children("w:tr")) {
+    const int lacking_count = column_count - ColumnCountOf(row);
+    if (lacking_count > 0) MakeGap(row.append_child("w:tc"), lacking_count);
   }
   table.remove_child("w:tblGrid");
   pugi::xml_node grid = table.prepend_child("w:tblGrid");
-  for (int column = 0; column < column_count; ++column) grid.append_child("w:gridCol");
+  for (int column = 0; column < column_count; ++column)
+    grid.append_child("w:gridCol").append_attribute("w:w") = 0;
   // pandoc ends a merged cell at the end of the header, and then shifts the cells beside its rest.
   if (!has_merged_rows) return;
   table.child("w:tblPr").remove_child("w:tblLook");
@@ -146,24 +156,23 @@ class WordPass {
     return WordFormat::Of({}, run_properties).Over(style).Over(paragraph).is_hidden.value_or(false);
   }
 
-  // Returns whether a run is visible. Adds the text boxes of such runs.
+  // Returns whether a run is visible. The text boxes of such runs move behind the block `last`.
   bool VisitRuns(pugi::xml_node parent, const WordFormat& paragraph, Story* story,
-                 std::vector<pugi::xml_node>* boxes) {
+                 pugi::xml_node* last) {
     bool is_any_visible = false;
     for (const pugi::xml_node child : parent.children()) {
       const std::string_view name = child.name();
       if (name == "w:txbxContent") {
-        boxes->push_back(child);
+        VisitStory(child);
+        while (const pugi::xml_node block = child.first_child())
+          *last = last->parent().insert_move_after(block, *last);
       } else if (name == "w:r" || name == "m:r") {
         const bool is_hidden = IsHidden(child.child("w:rPr"), paragraph);
-        if (!is_hidden) VisitRuns(child, paragraph, story, boxes);
+        if (!is_hidden) VisitRuns(child, paragraph, story, last);
         story->runs.MakePlain(child, is_hidden);
         is_any_visible |= !is_hidden;
-      } else if (name == "w:ruby") {
-        std::vector<pugi::xml_node> no_boxes;  // Ruby becomes text.
-        VisitRuns(child, paragraph, story, &no_boxes);
       } else {
-        is_any_visible |= VisitRuns(child, paragraph, story, boxes);
+        is_any_visible |= VisitRuns(child, paragraph, story, last);
       }
     }
     return is_any_visible;
@@ -176,15 +185,8 @@ class WordPass {
     if (style.empty()) style = styles_.default_paragraph_style();
     const WordFormat format =
         WordFormat::Of(properties, {}).Over(styles_.Named(style)).Over(around);
-
-    std::vector<pugi::xml_node> boxes;
-    const bool has_text = VisitRuns(paragraph, format, story, &boxes);
     pugi::xml_node last = paragraph;
-    for (const pugi::xml_node box : boxes) {
-      VisitStory(box);
-      while (const pugi::xml_node block = box.first_child())
-        last = paragraph.parent().insert_move_after(block, last);
-    }
+    const bool has_text = VisitRuns(paragraph, format, story, &last);
 
     // A hidden paragraph counts, which is how Word skips numbers. A deleted one does not.
     properties.remove_child("w:numPr");

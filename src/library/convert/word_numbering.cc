@@ -12,7 +12,7 @@ namespace {
 
 // Larger numbers are written as digits, so that a label stays short.
 constexpr int64_t kMaxRomanNumber = 3999, kMaxLetteredNumber = 780;
-constexpr size_t kMaxPatternBytes = 100;
+constexpr size_t kMaxLabelBytes = 200;
 
 std::string RomanNumber(int64_t number) {
   constexpr std::pair<int, std::string_view> kSigns[] = {
@@ -34,7 +34,7 @@ std::string LetteredNumber(int64_t number, char first_letter) {
 }
 
 std::string ShortValue(std::string_view value) {
-  return RepairUtf8(value.substr(0, kMaxPatternBytes));
+  return RepairUtf8(value.substr(0, kMaxLabelBytes));
 }
 
 }  // namespace
@@ -141,6 +141,7 @@ std::optional<WordLabel> WordNumbering::Count(const WordFormat& format, std::str
         label.text, place,
         Spelled(values[static_cast<size_t>(other)], takes_digits ? "decimal" : own_format));
   }
+  label.text = ShortValue(label.text);
   return label;
 }
 

@@ -70,6 +70,10 @@ std::string_view AddressOfField(std::string_view instruction) {
   return rest.starts_with('\\') ? "" : rest.substr(0, rest.find(' '));
 }
 
+bool DescribesPicture(pugi::xml_node node) {
+  return std::string_view(node.name()).ends_with(":docPr");
+}
+
 void ReplaceByText(pugi::xml_node element, const std::string& text) {
   pugi::xml_node run = element.parent();
   if (!text.empty()) SetWordText(run.insert_child_before("w:t", element), text);
@@ -117,6 +121,10 @@ void WordRuns::MakePlain(pugi::xml_node run, bool is_hidden) {
       const std::string base = TextBelow(child.child("w:rubyBase")),
                         reading = TextBelow(child.child("w:rt"));
       ReplaceByText(child, reading.empty() ? base : fmt::format("{}({})", base, reading));
+    } else if (name == "w:drawing" || name == "w:pict" || name == "w:object") {
+      const std::string_view description =
+          child.find_node(DescribesPicture).attribute("descr").value();
+      ReplaceByText(child, description.empty() ? "" : fmt::format(" ({}) ", description));
     } else if (name == "w:sym") {
       const auto code = ParseNumber<uint32_t>(child.attribute("w:char").value(), 16);
       tick = TickWithCode(code.value_or(0), child.attribute("w:font").value());

@@ -1,5 +1,6 @@
 // WordRuns: turns what pandoc drops from the runs of a Word file into ordinary text: fields, ticks and
-// ruby. It must see the runs of a story in their order. Thread: one at a time.
+// ruby. A picture leaves only its description. It must see the runs of a story in their order.
+// Thread: one at a time.
 #ifndef KVASIR_LIBRARY_CONVERT_WORD_RUNS_H_
 #define KVASIR_LIBRARY_CONVERT_WORD_RUNS_H_
 
@@ -15,7 +16,7 @@ namespace kvasir {
 
 class WordRuns {
  public:
-  // Empties a hidden run. REQUIRES: the runs within this one have been seen.
+  // Empties a hidden run. REQUIRES: the runs within it have been seen, and its text boxes are empty.
   void MakePlain(pugi::xml_node run, bool is_hidden);
 
  private:
