@@ -96,6 +96,7 @@ spec:
           volumeMounts:
             - {name: cache, mountPath: /cache}
             - {name: state, mountPath: /state}
+            - {name: scratch, mountPath: /tmp}
             - {name: secret, mountPath: /secret, readOnly: true}
           securityContext:
             allowPrivilegeEscalation: false
@@ -103,6 +104,9 @@ spec:
             capabilities: {drop: [ALL]}
       volumes:
         - name: cache
+          emptyDir: {}
+        # A library's converters write here.
+        - name: scratch
           emptyDir: {}
         # As files, so that changes apply without a restart.
         - name: secret

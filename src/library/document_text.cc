@@ -59,17 +59,17 @@ std::string KeptName(const PromptFolder& kept, std::string_view format, std::str
   return kept.NameOfText(fmt::format("markdown of {}", format), bytes);
 }
 
-std::string KeptForm(const Conversion& conversion) {
+std::string KeptForm(const ConvertedDocument& conversion) {
   return fmt::format("{}\n{}\n{}", conversion.edition, conversion.warning, conversion.markdown);
 }
 
-Conversion ConversionFrom(std::string_view kept_form) {
+ConvertedDocument FromKeptForm(std::string_view kept_form) {
   const auto take_line = [&kept_form] {
     const std::string_view line = kept_form.substr(0, kept_form.find('\n'));
     kept_form.remove_prefix(std::min(line.size() + 1, kept_form.size()));
     return std::string(line);
   };
-  Conversion conversion;
+  ConvertedDocument conversion;
   conversion.edition = take_line();
   conversion.warning = take_line();
   conversion.markdown = kept_form;
@@ -114,7 +114,7 @@ DocumentText DocumentReader::Find(std::string_view name, std::string_view bytes)
   if (format == "text") return TextFrom(std::string(bytes), format, "");
   const std::string kept_name = KeptName(kept_, format, bytes);
   if (const std::optional<std::string> kept_form = kept_.Find(kept_name)) {
-    Conversion conversion = ConversionFrom(*kept_form);
+    ConvertedDocument conversion = FromKeptForm(*kept_form);
     DocumentText document =
         TextFrom(std::move(conversion.markdown), format, std::move(conversion.warning));
     const StatusOr<std::string> edition = converters_.Edition(format, /*stops=*/false);
@@ -132,7 +132,7 @@ DocumentText DocumentReader::Convert(std::string_view name, std::string_view byt
                                      const std::atomic<bool>& stops) const {
   const std::string_view format = FormatOfDocument(name);
   const std::string kept_name = KeptName(kept_, format, bytes);
-  const StatusOr<Conversion> conversion = converters_.Convert(format, bytes, stops);
+  const StatusOr<ConvertedDocument> conversion = converters_.Convert(format, bytes, stops);
   if (conversion.ok()) {
     kept_.Keep(kept_name, KeptForm(*conversion));
     DocumentText document = TextFrom(conversion->markdown, format, conversion->warning);

@@ -62,7 +62,7 @@ class BareSystemTest(PackageTest):
     def reads_pdfs_once_it_has_the_converter(self, program):
         place = ([*inside(self.root, USER), program], "/model.gguf", "/tmp", self.root)
         self.names_the_missing_converter(*place)
-        self.run_inside("apt-get", "install", "-qy", "--no-install-recommends", "poppler-utils")
+        self.run_inside("apt-get", "install", "-qy", "--no-install-recommends", "mupdf-tools", "pandoc")
         self.answers_from_a_pdf(*place)
 
     def test_the_tarball(self):

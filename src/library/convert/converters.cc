@@ -28,7 +28,7 @@ StatusOr<Converted> Prepared(std::string_view format, std::string_view bytes,
 }
 
 void AddComplaints(const ConverterProgram& program, std::string_view complaints,
-                   std::vector<std::string>* warnings, Conversion* conversion) {
+                   std::vector<std::string>* warnings, ConvertedDocument* conversion) {
   if (complaints.empty()) return;
   warnings->push_back(fmt::format("{} says: {}", program.name, complaints));
   conversion->edition.clear();
@@ -38,13 +38,17 @@ void AddComplaints(const ConverterProgram& program, std::string_view complaints,
 
 StatusOr<std::string> Converters::Edition(std::string_view format,
                                           const std::atomic<bool>& stops) const {
+  const StatusOr<ProgramRelease> pandoc = pandoc_.Release(stops);
   std::string edition = std::to_string(kStepsEdition);
   if (format == "pdf") {
-    KV_ASSIGN_OR_RETURN(const ProgramRelease mupdf, mupdf_.Release(stops));
-    edition += ", " + mupdf.Name();
+    const StatusOr<ProgramRelease> mupdf = mupdf_.Release(stops);
+    if (absl::IsNotFound(mupdf.status()) && absl::IsNotFound(pandoc.status()))
+      return NotFound("{}; {}", MessageOf(mupdf.status()), MessageOf(pandoc.status()));
+    KV_RETURN_IF_ERROR(mupdf.status());
+    edition += ", " + mupdf->Name();
   }
-  KV_ASSIGN_OR_RETURN(const ProgramRelease pandoc, pandoc_.Release(stops));
-  return fmt::format("{}, {}", edition, pandoc.Name());
+  KV_RETURN_IF_ERROR(pandoc.status());
+  return fmt::format("{}, {}", edition, pandoc->Name());
 }
 
 std::string Converters::MissingPackage(std::string_view format,
@@ -54,9 +58,9 @@ std::string Converters::MissingPackage(std::string_view format,
   return absl::IsNotFound(pandoc_.Release(stops).status()) ? kPandoc.debian_package : "";
 }
 
-StatusOr<Conversion> Converters::Convert(std::string_view format, std::string_view bytes,
-                                         const std::atomic<bool>& stops) const {
-  Conversion conversion;
+StatusOr<ConvertedDocument> Converters::Convert(std::string_view format, std::string_view bytes,
+                                                const std::atomic<bool>& stops) const {
+  ConvertedDocument conversion;
   KV_ASSIGN_OR_RETURN(conversion.edition, Edition(format, stops));
   KV_ASSIGN_OR_RETURN(const ProgramRelease pandoc, pandoc_.Release(stops));
   std::vector<std::string> warnings;

@@ -12,7 +12,7 @@
 
 namespace kvasir {
 
-struct Conversion {
+struct ConvertedDocument {
   std::string markdown;  // That of a PDF has kPageMark before each page.
   std::string warning;   // One line: the programs' complaints, and what else the text lacks.
   // As from Converters::Edition. Empty after a complaint, because another try may go better.
@@ -30,8 +30,8 @@ class Converters {
 
   // kInvalidArgument: the fault is in the file. kUnimplemented: a program is too old for it.
   // kNotFound: a program is missing. All but the first may pass.
-  StatusOr<Conversion> Convert(std::string_view format, std::string_view bytes,
-                               const std::atomic<bool>& stops) const;
+  StatusOr<ConvertedDocument> Convert(std::string_view format, std::string_view bytes,
+                                      const std::atomic<bool>& stops) const;
 
  private:
   const InstalledProgram mupdf_{kMupdf};

@@ -128,7 +128,7 @@ class PackageTest(unittest.TestCase):
 
     def names_the_missing_converter(self, program, model, folder, root="", **variables):
         with self.library_with_a_pdf(program, model, folder, root, **variables) as server:
-            self.assertIn("install the package poppler-utils", states(server, model="documents")["quinces.pdf"])
+            self.assertIn("install the package mupdf-tools", states(server, model="documents")["quinces.pdf"])
 
     def answers_from_a_pdf(self, program, model, folder, root=""):
         with self.library_with_a_pdf(program, model, folder, root) as server:
