@@ -1,5 +1,6 @@
 # An image of Kvasir that runs without root. docs/INSTALLING.md says how to build and run it.
 ARG BASE=debian:12-slim
+ARG MICROMAMBA=docker.io/mambaorg/micromamba:latest
 
 FROM ${BASE} AS build
 COPY . /kvasir
@@ -10,8 +11,16 @@ RUN for part in program libraries licenses; do \
     done \
  && install -D -m 644 /etc/ssl/certs/ca-certificates.crt /image/etc/ssl/certs/ca-certificates.crt
 
+# Debian 12's MuPDF and pandoc would skip some of a library's files.
+FROM ${MICROMAMBA} AS converters
+USER root
+COPY tools/image_converters.sh tools/conda_licenses.py /tools/
+RUN /tools/image_converters.sh /image
+
 FROM ${BASE}
 COPY --from=build /image /
+COPY --from=converters /image /
+ENV PATH=/opt/converters/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 RUN install -d -o 10001 -g 10001 /cache /data
 # The user and the folders are those of packaging/kubernetes. Models, KV and stored responses go to /cache.
 USER 10001:10001

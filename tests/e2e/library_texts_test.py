@@ -11,6 +11,7 @@ import subprocess
 import unittest
 
 from cli_harness import wait_until
+from plain_environment import USERS_ENVIRONMENT
 from support.library_case import LibraryCase, documents
 from support.office_files import field, odt_file, paragraph, run, values, word_file
 from support.page import pdf_of
@@ -175,7 +176,8 @@ class SystemConvertersTest(LibraryCase):
 @unittest.skipUnless(shutil.which("micromamba"), "the current converters come from conda-forge, which needs micromamba")
 class CurrentConvertersTest(SystemConvertersTest):
     def path(self):
-        return subprocess.run([ROOT / "tools/with_converters.sh", "printenv", "PATH"], capture_output=True, text=True, check=True).stdout.strip()
+        return subprocess.run([ROOT / "tools/with_converters.sh", "printenv", "PATH"], env=USERS_ENVIRONMENT, capture_output=True, text=True,
+                              check=True).stdout.strip()
 
     def test_they_are_current(self):
         self.assertFalse(self.is_older(["pandoc", "--version"], (3, 12)) or self.is_older(["mutool", "-v"], (1, 27)))

@@ -141,7 +141,7 @@ class BareSystemTest(PackageTest):
         self.has_documents(prefix)
 
     def test_the_image(self):
-        """A bare system stands in for the base image. The tarball stands in for the stage that compiles."""
+        """A bare system stands in for the base image. The tarball stands in for the stage that compiles, and this machine for that of the converters."""
         work = self.new_folder()
         buildah = ["buildah", "--root", f"{work}/store", "--runroot", f"{work}/run", "--storage-driver", "vfs"]
         base = output_of(*buildah, "from", "scratch").strip()
@@ -149,11 +149,13 @@ class BareSystemTest(PackageTest):
         output_of(*buildah, "commit", base, "bare")
         os.makedirs(f"{work}/stage/image/usr/local")
         output_of("tar", "-xf", package("*.tar.gz"), "-C", f"{work}/stage/image/usr/local", "--strip-components=1")
+        output_of(f"{ROOT}/tools/image_converters.sh", f"{work}/converters/image", env=USERS_ENVIRONMENT)
         output_of(*buildah, "build", "--isolation", "chroot", "--pull=false", "--build-arg", "BASE=localhost/bare",
-                  "--build-context", f"build={work}/stage", "-t", "kvasir", ROOT)
+                  "--build-context", f"build={work}/stage", "--build-context", f"converters={work}/converters", "-t", "kvasir", ROOT)
         container = output_of(*buildah, "from", "--pull=false", "kvasir").strip()
         run = [*buildah, "run", "--isolation", "chroot", container]
         self.assertEqual(output_of(*run, "id", "-u"), "10001\n")
+        self.assertEqual(output_of(*run, "sh", "-c", "echo Plums >/tmp/a.txt && mutool convert -o /tmp/a.xhtml /tmp/a.txt && pandoc --to=plain /tmp/a.xhtml"), "Plums\n")
         with InstalledServer([*run, "kvasir", *SERVE, "--host", "127.0.0.1", "/model.gguf"], ENVIRONMENT) as server:
             try:
                 self.assertTrue(server.chat("Hello")["choices"][0]["message"]["content"])

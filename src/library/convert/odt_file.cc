@@ -106,7 +106,20 @@ bool IsOdtHidden(pugi::xml_node element, const OdtStyles& styles) {
          element.attribute("text:is-hidden").as_bool();
 }
 
-// pandoc gives bullets to a list whose style it does not know.
+constexpr const char* kBulletStyle = "Kvasir_bullets";
+
+// pandoc takes the first level's bullet for the deeper ones too.
+void AddBulletStyle(pugi::xml_node content) {
+  if (content.attribute("xmlns:style").empty())
+    content.append_attribute("xmlns:style") = "urn:oasis:names:tc:opendocument:xmlns:style:1.0";
+  pugi::xml_node styles = content.child("office:automatic-styles");
+  if (styles.empty()) styles = content.prepend_child("office:automatic-styles");
+  pugi::xml_node style = styles.append_child("text:list-style");
+  style.append_attribute("style:name") = kBulletStyle;
+  style.append_child("text:list-level-style-bullet").append_attribute("text:level") = 1;
+}
+
+// A list whose numbers pandoc could get wrong gets bullets.
 void ChooseListStyle(pugi::xml_node list, const OdtStyles& styles, OdtPlace* place) {
   constexpr size_t kMaxStyleBytes = 200;
   const std::string_view own_style = list.attribute("text:style-name").value();
@@ -116,7 +129,7 @@ void ChooseListStyle(pugi::xml_node list, const OdtStyles& styles, OdtPlace* pla
       styles.plain_levels.contains({place->list_style, place->list_level}) && CountsPlainly(list);
   list.remove_attribute("text:style-name");
   list.append_attribute("text:style-name") =
-      keeps_numbers ? place->list_style.c_str() : "without numbers";
+      keeps_numbers ? place->list_style.c_str() : kBulletStyle;
 }
 
 void MakeOdtPlain(pugi::xml_node parent, const OdtStyles& styles, const OdtPlace& place) {
@@ -159,6 +172,7 @@ StatusOr<std::string> PlainOdtFile(std::string_view odt, const ProgramRelease& p
   OdtStyles styles;
   AddOdtStyles(common_styles.child("office:styles"), &styles);
   AddOdtStyles(content.child("office:automatic-styles"), &styles);
+  AddBulletStyle(content);
   MakeOdtPlain(body, styles, {});
   return archive->Save();
 }
