@@ -1,5 +1,7 @@
 #include "cli/prompt_sections.h"
 
+#include <unistd.h>
+
 #include <algorithm>
 #include <filesystem>
 #include <string>
@@ -78,6 +80,11 @@ void ExcludeNamedFiles(std::vector<std::string> values, std::vector<NamedPrompt>
   if (std::ranges::all_of(*prompts, &std::string::empty, &NamedPrompt::folder)) return;
   for (std::string& value : values) value = ExpandHome(value).value_or("");
   std::error_code ignored;
+  // The log may have prompts. The link follows a rotated log, and its target names the next one.
+  for (const int stream : {STDOUT_FILENO, STDERR_FILENO}) {
+    values.push_back(fmt::format("/proc/{}/fd/{}", ::getpid(), stream));
+    values.push_back(std::filesystem::read_symlink(values.back(), ignored));
+  }
   std::erase_if(values, [&](const std::string& value) {
     return !std::filesystem::is_regular_file(value, ignored);
   });

@@ -10,6 +10,7 @@
 #include "api/answers_tag.h"
 #include "api/handlers.h"
 #include "api/profile.h"
+#include "api/prompt/document_wait.h"
 #include "door/ollama_routes.h"
 #include "door/ollama_spelling.h"
 #include "door/routes.h"
@@ -180,7 +181,8 @@ std::optional<ApiError> ChooseNamedPrompt(ApiCall* call) {
   if (version->state == NamedPrompt::State::kFailed)
     return PromptHasFailed(*version, &call->exchange->reply_headers());
   call->named_prompt = version;
-  return prompt->folder.empty() ? std::nullopt : FindNamedDocuments(name, call);
+  if (!prompt->folder.empty()) NameDocuments(name, call);
+  return std::nullopt;
 }
 
 // Another model's vectors or scores would look right.
@@ -223,7 +225,10 @@ void Dispatch(ApiService& service, const ApiRoute& route, std::shared_ptr<HttpEx
     TellBatchTheModel(call);
   }
   WarnOfMalformedKeepAlive(call);
-  Handle(call);
+  // These first need the earlier questions of their stored conversation.
+  const bool has_history =
+      route.endpoint == ApiEndpoint::kResponse || route.endpoint == ApiEndpoint::kResponseTokens;
+  has_history ? Handle(call) : WithDocument(call, Handle);
 }
 
 }  // namespace

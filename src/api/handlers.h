@@ -14,6 +14,8 @@ namespace kvasir {
 // Sets `begun`, `local_time` and `body_bytes` of a call whose request continues an answer
 // (handover/bookmarks.h), and `retry`. It runs before every handler.
 std::optional<ApiError> ReadBegunAnswer(ApiCall* call);
+// Whether a router continues an answer that has begun, and not for a client's retry.
+bool FailsOver(const ApiCall& call);
 // An answer that fails over keeps its text. A client's retry is a new question, and gets today's.
 NamedPrompts::Prompt PromptVersionFor(const ApiCall& call, const NamedPrompts::Prompt& prompt);
 
@@ -54,9 +56,8 @@ void HandleKvUnpin(const ApiCall& call);
 void HandleKvClear(const ApiCall& call);
 
 void HandleDocuments(const ApiCall& call);
-// Sets call->documents for the model `asked`. 503 while the library has no index, and 404 for a path
-// that it lacks. REQUIRES: the call's named prompt is a library.
-std::optional<ApiError> FindNamedDocuments(const std::string& asked, ApiCall* call);
+// Sets call->documents for the model `asked`. REQUIRES: the call's named prompt is a library.
+void NameDocuments(const std::string& asked, ApiCall* call);
 void HandleKvLosses(const ApiCall& call);
 void HandlePage(const ApiCall& call);
 

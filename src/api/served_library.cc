@@ -30,16 +30,35 @@ Library::Options LibraryOptionsOf(const NamedPrompt& prompt, const ServedModel& 
 ServedLibrary::ServedLibrary(const NamedPrompt& prompt, const ServedModel& model,
                              PromptFolder folder)
     : library_(std::make_shared<Library>(LibraryOptionsOf(prompt, model, std::move(folder)))),
-      scanner_([library = library_] { return library->Scan(); }) {}
+      turns_([library = library_] { return library->Turn(); }) {}
+
+ServedLibrary::~ServedLibrary() {
+  constexpr std::chrono::seconds kClosingTime{5};
+  Stop();
+  checker_.Detach();
+  if (!library_->hangs()) closed_.wait_for(kClosingTime);
+}
 
 void ServedLibrary::Stop() {
+  if (is_stopped_.exchange(true)) return;
   library_->Stop();
-  if (!is_stopped_.exchange(true)) scanner_.Detach();
+  const auto closed = std::make_shared<std::promise<void>>();
+  closed_ = closed->get_future();
+  turns_.Post([library = library_, closed] {
+    library->Close();
+    closed->set_value();
+  });
+  turns_.Detach();
 }
 
 void ServedLibrary::AwaitFirstScan(TimeUs deadline) const {
-  while (view()->index == nullptr && !view()->has_failed && SteadyClock().Now() < deadline)
+  while (view()->phase == LibraryView::Phase::kFirstScan && SteadyClock().Now() < deadline)
     std::this_thread::sleep_for(std::chrono::milliseconds(5));
+}
+
+void ServedLibrary::Check(std::shared_ptr<const LibraryFile> file, std::function<void(bool)> done) {
+  checker_.Post(
+      [file = std::move(file), done = std::move(done)] { done(IsReadableAsListed(file->file)); });
 }
 
 std::shared_ptr<const ServedLibrary::States> ServedLibrary::states() const {

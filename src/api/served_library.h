@@ -1,12 +1,16 @@
-// ServedLibrary: a named prompt's folder of documents, which it scans on a thread of its own.
+// ServedLibrary: a named prompt's Library, with one thread for its turns and one for the checks of
+// requests. Neither is awaited, because the folder's disk may hang.
 // Thread: any.
 #ifndef KVASIR_API_SERVED_LIBRARY_H_
 #define KVASIR_API_SERVED_LIBRARY_H_
 
 #include <atomic>
+#include <functional>
+#include <future>
 #include <map>
 #include <memory>
 #include <string>
+#include <vector>
 
 #include "api/served_model.h"
 #include "base/mutex.h"
@@ -23,21 +27,30 @@ class ServedLibrary {
 
   // REQUIRES: `model` is a decoder, whose tokenizer lives until Stop.
   ServedLibrary(const NamedPrompt& prompt, const ServedModel& model, PromptFolder folder);
-  ~ServedLibrary() { Stop(); }
+  // Gives the library a few seconds to save its index.
+  ~ServedLibrary();
 
-  // It does not wait for the scan, whose disk may hang.
+  // Ends the turns. The checks go on, for the requests that a drain still answers.
   void Stop();
   // Returns when the first scan has ended, or at that time of the steady clock.
   void AwaitFirstScan(TimeUs deadline) const;
 
+  // Calls `done` on another thread, with the result of IsReadableAsListed.
+  void Check(std::shared_ptr<const LibraryFile> file, std::function<void(bool)> done);
+  bool checks_hang() const { return checker_.busy_us() >= LibraryFolder::kPatienceUs; }
+  std::vector<std::string> Troubles() const { return library_->Troubles(checks_hang()); }
+
+  const std::shared_ptr<Library>& library() const { return library_; }
   std::shared_ptr<const LibraryView> view() const { return library_->view(); }
   std::shared_ptr<const States> states() const KV_EXCLUDES(mutex_);
   void SetStates(States states) KV_EXCLUDES(mutex_);
 
  private:
   const std::shared_ptr<Library> library_;
-  JobThread scanner_;
+  JobThread turns_;
+  JobThread checker_;
   std::atomic<bool> is_stopped_{false};
+  std::future<void> closed_;  // From Stop on.
   mutable Mutex mutex_;
   std::shared_ptr<const States> states_ KV_GUARDED_BY(mutex_) = std::make_shared<States>();
 };

@@ -67,14 +67,27 @@ void AnsweringModel::SetTags(std::string_view tags, std::string_view lora) {
     adapters.emplace(lora, tags.substr(std::min(tags.size(), answers.size() + 1)));
 }
 
+void AnsweringModel::SetDocument(std::string_view tags) {
+  if (const size_t blank = tags.find(' '); blank != std::string_view::npos)
+    documents.emplace(tags.substr(0, blank), tags.substr(blank + 1));
+}
+
 void AnsweringModel::Learn(const AnsweringModel& same) {
   if (name.empty()) name = same.name;
   if (weights.size() < same.weights.size()) weights = same.weights;
   if (answers.empty()) answers = same.answers;
   adapters.insert(same.adapters.begin(), same.adapters.end());
+  documents.insert(same.documents.begin(), same.documents.end());
 }
 
 Status AnsweringModel::CheckIs(const AnsweringModel& served) const {
+  for (const auto& [document, tag] : served.documents) {
+    const auto known = documents.find(document);
+    if (known == documents.end() || known->second == tag) continue;
+    return InvalidArgument(
+        "a document of the library has changed since it answered earlier rows; put its old text "
+        "back, or choose another -o");
+  }
   const std::string difference = DifferenceOf(*this, served);
   if (difference.empty()) return OkStatus();
   return InvalidArgument(

@@ -22,6 +22,8 @@ struct AnsweringModel {
 
   // `tags` is the kModelField of the reply to a request with this BatchRow::lora; it may be empty.
   void SetTags(std::string_view tags, std::string_view lora);
+  // `tags` is the kDocumentField of a successful reply; it may be empty.
+  void SetDocument(std::string_view tags);
 
   // kInvalidArgument if `served` is known to be another model than this one.
   Status CheckIs(const AnsweringModel& served) const;
@@ -33,6 +35,8 @@ struct AnsweringModel {
   bool is_loaded = true;
   std::string answers = {};
   std::map<std::string, std::string> adapters = {};  // Their tags, by BatchRow::lora.
+  std::map<std::string, std::string> documents =
+      {};  // A library's: the texts' tags, by the names'.
 };
 
 }  // namespace kvasir

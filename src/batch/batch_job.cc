@@ -154,7 +154,7 @@ Status BatchJob::RunRow(RowSender& sender, size_t index) {
     const Setback setback = *attempt.setback;
     const std::string& reason = attempt.result.error_message;
     if (setback != Setback::kBusy) checked_.clear();
-    if (setback == Setback::kNoServer || setback == Setback::kDeclined) {
+    if (setback != Setback::kBusy && setback != Setback::kCut) {
       if (stalled_rows_.empty()) ++progress_.outage_count;
       stalled_rows_.insert(index);
       progress_.outage = reason;
@@ -197,6 +197,7 @@ StatusOr<RowAttempt> BatchJob::Try(RowSender& sender, const BatchRow& row) {
 Status BatchJob::CheckReply(RowSender& sender, const BatchRow& row, const RowResult& result) {
   AnsweringModel answering = AnsweringModel::OfReply(result.body, row.model);
   answering.SetTags(result.tags, row.lora);
+  answering.SetDocument(result.document);
   if (answering.weights.empty()) {
     // The row may have loaded its model. A server that has gone since then costs no result.
     Status listed = CheckModel(sender, row.model);

@@ -41,6 +41,7 @@ Json OriginOf(const BatchRow& row, const RowResult& result, const AnsweringModel
   add("adapter", tagged.adapters[std::string(row.lora)]);
   add("lora", row.lora);
   add("omitted", result.omitted);
+  add("document", result.document);
   return origin;
 }
 
@@ -149,6 +150,7 @@ bool ResultFile::NoteEarlier(std::string_view line, uint64_t offset) {
   AnsweringModel model = {UnquotedMember(own, "model"), UnquotedMember(own, "weights")};
   model.SetTags(UnquotedMember(own, "answers") + " " + UnquotedMember(own, "adapter"),
                 UnquotedMember(own, "lora"));
+  model.SetDocument(UnquotedMember(own, "document"));
   AnsweringModel& known =
       is_current ? models_[requests_.rows()[*index].model] : former_models_[model.name];
   is_mixed_ |= !known.answers.empty() && !model.answers.empty() && !known.CheckIs(model).ok();

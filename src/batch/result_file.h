@@ -31,8 +31,10 @@ struct RowResult {
   std::string body = {};  // A JSON object on one line. Empty if the row has failed.
   std::string error_code = {};
   std::string error_message = {};
-  std::string tags = {};  // These two are the reply's kModelField and kOmittedField.
+  std::string tags =
+      {};  // These three are the reply's kModelField, kOmittedField and kDocumentField.
   std::string omitted = {};
+  std::string document = {};
 };
 
 class ResultFile {

@@ -16,6 +16,7 @@ enum class Setback : uint8_t {
   kCut,       // The server had the row, but gave no complete reply. The row may be the cause.
   kDeclined,  // A server that was ready has answered with 503, or the like.
   kNoServer,
+  kUnread,  // A library is still reading its files, which may take hours.
 };
 
 class RowPatience {
@@ -29,7 +30,7 @@ class RowPatience {
     const bool took_long = now - std::exchange(last_at_, now) > kMaxRefusalUs;
     if (setback == Setback::kDeclined && took_long) setback = Setback::kCut;
     if (setback == Setback::kCut && ++cut_count_ >= kMaxCuts) return Step::kFailRow;
-    if (setback == Setback::kBusy || setback == Setback::kCut) {
+    if (setback != Setback::kDeclined && setback != Setback::kNoServer) {
       failing_since_ = kNever;  // The server was there.
       return Step::kRetry;
     }

@@ -21,7 +21,9 @@ RowAttempt AttemptOf(HttpResponse reply) {
   if (const std::string* id = reply.headers.Find("X-Request-Id")) attempt.result.request_id = *id;
   if (const std::string* tags = reply.headers.Find(kModelField)) attempt.result.tags = *tags;
   if (const std::string* parts = reply.headers.Find(kOmittedField)) attempt.result.omitted = *parts;
+  const std::string* const document = reply.headers.Find(kDocumentField);
   if (reply.status == 200) {
+    if (document != nullptr) attempt.result.document = *document;
     // A slow reply gets its status, and spaces, before it can fail.
     std::erase_if(reply.body, [](char c) { return c == '\n' || c == '\r'; });
     const std::string_view body = WithoutBlanks(reply.body);
@@ -36,6 +38,7 @@ RowAttempt AttemptOf(HttpResponse reply) {
   if (reply.status == 429) attempt.setback = Setback::kBusy;
   if (reply.status == 408 || reply.status == 502 || reply.status == 503)
     attempt.setback = Setback::kDeclined;
+  if (document != nullptr && *document == kDocumentsAreUnread) attempt.setback = Setback::kUnread;
   attempt.retry_after_s = NumberIn(reply.headers, "Retry-After").value_or(0);
   return attempt;
 }

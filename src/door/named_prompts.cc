@@ -111,13 +111,13 @@ std::string DescribeDocuments(const PromptStatus& status) {
 std::string FormatPromptStatus(const PromptStatus& status) {
   return DumpJson(Json::array({status.name, status.tag, status.tokens, Index(status.state),
                                status.is_pinned, status.document_counts, status.skipped_count,
-                               status.seconds_left, status.problem}));
+                               status.seconds_left, status.problem, status.troubles}));
 }
 
 PromptStatus ReadPromptStatus(std::string_view text) {
   const Json members = ReadJson(text);
   return {members[0], members[1], members[2], members[3], members[4],
-          members[5], members[6], members[7], members[8]};
+          members[5], members[6], members[7], members[8], members[9]};
 }
 
 ApiError OnlyForChats(const std::string& prompt, const std::string& model) {
@@ -253,19 +253,25 @@ void NamedPrompts::AppendMetrics(const PromptAccess& access, PrometheusText* tex
 
 void NamedPrompts::AddToHealth(const std::optional<PromptAccess>& access, Json* health) const {
   std::vector<std::string> lines;
+  const auto add = [&lines](std::string line) {
+    if (std::ranges::count(lines, line) == 0) lines.push_back(std::move(line));
+  };
   for (const Prompt& prompt : all()) {
+    const bool is_shown = access.has_value() && access->Allows(prompt->key_group);
+    const PromptStatus status = StatusOf(prompt->name);
+    for (const std::string& trouble : status.troubles) {
+      add(is_shown ? fmt::format("{} {}", prompt->name, trouble)
+                   : "a library has trouble; ask with a key that may use it to see why");
+    }
     const bool is_current = prompt->state == NamedPrompt::State::kCurrent;
-    const std::string problem = is_current ? StatusOf(prompt->name).problem : prompt->problem;
+    const std::string& problem = is_current ? status.problem : prompt->problem;
     if (is_current && problem.empty()) continue;
     const char* const verb = is_current ? "cannot answer now"
                              : prompt->state == NamedPrompt::State::kFailed
                                  ? "fails"
                                  : "hangs, and keeps its last text";
-    const std::string line =
-        access.has_value() && access->Allows(prompt->key_group)
-            ? fmt::format("{} {}: {}", prompt->name, verb, problem)
-            : fmt::format("a prompt {}; ask with a key that may use it to see why", verb);
-    if (std::ranges::count(lines, line) == 0) lines.push_back(line);
+    add(is_shown ? fmt::format("{} {}: {}", prompt->name, verb, problem)
+                 : fmt::format("a prompt {}; ask with a key that may use it to see why", verb));
   }
   if (!lines.empty()) (*health)["prompts"] = lines;
 }

@@ -82,6 +82,7 @@ struct PromptStatus {
   uint32_t skipped_count = 0;                    // Files of a library.
   uint32_t seconds_left = 0;                     // Of prefill; 0 if that is unknown.
   std::string problem = {};                      // Why a library cannot answer.
+  std::vector<std::string> troubles = {};        // As Library::Troubles.
 
   uint32_t CountOf(State wanted) const { return document_counts[Index(wanted)]; }
   friend bool operator==(const PromptStatus&, const PromptStatus&) = default;
@@ -101,7 +102,7 @@ ApiError OnlyForChats(const std::string& prompt, const std::string& model);
 // 503, for a request that names a failed prompt. The header tells routers that the server itself works.
 ApiError PromptHasFailed(const NamedPrompt& prompt, HttpHeaders* reply);
 
-// The same for a library that has no index, with the progress or the cause.
+// The same for a library that cannot answer now, with the progress or the cause.
 ApiError LibraryIsUnread(const std::string& name, const std::string& problem, HttpHeaders* reply);
 
 // 404, on a server with prompts. It lists no names, because only GET /v1/models knows which prompts a
@@ -135,8 +136,8 @@ class NamedPrompts {
   void AppendEntries(const HttpRequest& request, const PromptAccess& access, Json* entries) const;
   // The counts of those that `access` allows.
   void AppendMetrics(const PromptAccess& access, PrometheusText* text) const;
-  // Adds "prompts" to the reply of GET /health, if one is not current. It names only those that
-  // `access` allows, which is nullopt for a request that lacks a needed key.
+  // Adds "prompts" to the reply of GET /health, if one is not current or has troubles. It names only
+  // those that `access` allows, which is nullopt for a request that lacks a needed key.
   void AddToHealth(const std::optional<PromptAccess>& access, Json* health) const;
 
  private:

@@ -68,21 +68,6 @@ bool HasLeftDisk(const FolderDisk& disk, const MissingFolders& missing) {
   return !AreMounted(disk.mounts) && (disk.id.empty() || IdInFolder(disk.path) != disk.id);
 }
 
-// Machines that share a home have their own mounts, so the name covers the machine too.
-// Empty if there is no state folder.
-std::string RecordOfMounts(const std::string& folder) {
-  const std::string records = InStateFolder(kept_files::kMountsFolder);
-  if (records.empty() || folder.empty()) return "";
-  std::string machine;
-  std::ifstream("/etc/machine-id") >> machine;
-  std::error_code ignored;
-  const std::string name =
-      machine + (std::filesystem::absolute(folder, ignored) / "").lexically_normal().string();
-  std::array<unsigned char, SHA256_DIGEST_LENGTH> digest = {};
-  ::SHA256(reinterpret_cast<const unsigned char*>(name.data()), name.size(), digest.data());
-  return fmt::format("{}/{:02x}", records, fmt::join(std::span(digest).first(8), ""));
-}
-
 // Release 0.13.0 takes every word of the record for a mount point. So the id and the roots are in a
 // second file, which counts only while the first one exists.
 FolderDisk ReadRecord(const std::string& folder) {
@@ -124,6 +109,20 @@ bool AnswersProbe(const std::string& path) {
 }
 
 }  // namespace
+
+// Machines that share a home have their own mounts, so the name covers the machine too.
+std::string RecordOfMounts(const std::string& folder) {
+  const std::string records = InStateFolder(kept_files::kMountsFolder);
+  if (records.empty() || folder.empty()) return "";
+  std::string machine;
+  std::ifstream("/etc/machine-id") >> machine;
+  std::error_code ignored;
+  const std::string name =
+      machine + (std::filesystem::absolute(folder, ignored) / "").lexically_normal().string();
+  std::array<unsigned char, SHA256_DIGEST_LENGTH> digest = {};
+  ::SHA256(reinterpret_cast<const unsigned char*>(name.data()), name.size(), digest.data());
+  return fmt::format("{}/{:02x}", records, fmt::join(std::span(digest).first(8), ""));
+}
 
 void FolderDisk::WaitFor(const std::string& path) {
   struct statvfs ignored {};

@@ -62,6 +62,9 @@ struct FolderDisk {
   State state = State::kPresent;
 };
 
+// The path of a folder's record in the state folder; empty if there is no state folder.
+std::string RecordOfMounts(const std::string& folder);
+
 // Creates the folder, its id and its parents where they are missing. Only this user can enter them.
 // Returns 0 if the folder exists afterwards, ENODEV if its disk is unmounted, or another errno.
 int EnsurePrivateFolder(const FolderDisk& disk);

@@ -42,6 +42,7 @@ inline constexpr const char* kResponsesFolder = "responses";
 inline constexpr const char* kMarksFolder = "clears";
 inline constexpr const char* kMountsFolder = "mounts";  // A record for each folder, and its id.
 inline constexpr const char* kIdRecordEnd = ".id";
+inline constexpr const char* kLibraryRecordEnd = ".library";  // library/folder_record.h
 inline constexpr const char* kChatHistory = "chat_history";
 
 // Only earlier releases have written these, and the import reads them.

@@ -39,18 +39,33 @@ std::vector<Mount> ReadMounts() {
   return mounts;
 }
 
-}  // namespace
-
-std::vector<Mount> MountsAbove(const std::string& path, bool follows_links) {
+// As a mount point, with a slash at its end.
+std::string SpelledAsMount(const std::string& path, bool follows_links) {
   std::error_code ignored;
   const std::filesystem::path whole = std::filesystem::absolute(path, ignored);
   const std::filesystem::path resolved =
       follows_links ? std::filesystem::weakly_canonical(whole, ignored) : whole.lexically_normal();
-  const std::string spelled = absl::StrReplaceAll(
-      resolved.string() + "/", {{" ", "\\040"}, {"\t", "\\011"}, {"\n", "\\012"}, {"\\", "\\134"}});
+  return absl::StrReplaceAll((resolved / "").string(),
+                             {{" ", "\\040"}, {"\t", "\\011"}, {"\n", "\\012"}, {"\\", "\\134"}});
+}
+
+}  // namespace
+
+std::vector<Mount> MountsAbove(const std::string& path, bool follows_links) {
+  const std::string spelled = SpelledAsMount(path, follows_links);
   std::vector<Mount> mounts = ReadMounts();
   std::erase_if(mounts,
                 [&](const Mount& mount) { return !spelled.starts_with(mount.point + "/"); });
+  return mounts;
+}
+
+std::vector<std::pair<std::string, Mount>> MountsBelow(const std::string& folder) {
+  const std::string spelled = SpelledAsMount(folder, /*follows_links=*/true);
+  std::vector<std::pair<std::string, Mount>> mounts;
+  for (const Mount& mount : ReadMounts()) {
+    if (mount.point.starts_with(spelled))
+      mounts.emplace_back(mount.point.substr(spelled.size()), mount);
+  }
   return mounts;
 }
 

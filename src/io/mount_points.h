@@ -5,6 +5,7 @@
 #define KVASIR_IO_MOUNT_POINTS_H_
 
 #include <string>
+#include <utility>
 #include <vector>
 
 namespace kvasir {
@@ -20,6 +21,9 @@ struct Mount {
 // folder that is bound onto itself, as in systemd's sandbox. It waits for the file system only if
 // it follows links.
 std::vector<Mount> MountsAbove(const std::string& path, bool follows_links = true);
+
+// The mounts below a folder, each with its path within the folder. It waits for the file system.
+std::vector<std::pair<std::string, Mount>> MountsBelow(const std::string& folder);
 
 bool AreMounted(const std::vector<Mount>& mounts);
 

@@ -14,6 +14,8 @@ struct Document {
   struct Part {
     std::string text;
     uint32_t tokens = 0;
+
+    bool operator==(const Part&) const = default;
   };
 
   std::string name;                 // Its path within the folder, from DocumentName.
@@ -21,6 +23,22 @@ struct Document {
   std::string problem = {};         // Why it is skipped.
   std::string converted_name = {};  // In the PromptFolder; empty if it needs no converter.
   std::string text_digest = {};     // Hexadecimal. It covers the text of all parts.
+  // These three are as in DocumentText.
+  std::vector<uint32_t> page_starts = {};
+  std::string warning = {};
+  std::string missing_package = {};
+
+  uint64_t text_bytes() const {
+    uint64_t bytes = 0;
+    for (const Part& part : parts) bytes += part.text.size();
+    return bytes;
+  }
+  bool operator==(const Document&) const = default;
+};
+
+struct ChosenPart {
+  std::shared_ptr<const Document> document;
+  uint32_t number = 0;  // In its `parts`.
 };
 
 // Sorted by name, so the documents of a subfolder lie together.

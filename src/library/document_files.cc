@@ -26,27 +26,38 @@ namespace {
 // Files of other kinds count too, so that a wrong folder, such as a whole disk, is refused quickly.
 constexpr size_t kMaxFolderEntries = 10 * kMaxDocuments;
 
-// Word's lock files are hidden on Windows, and so are the recycle bins of drives and of network storage.
-bool IsHiddenName(std::string_view name) {
-  const std::string lower = LowerCase(name);
-  return name.starts_with('.') || name.starts_with("~$") || lower == "$recycle.bin" ||
-         lower == "#recycle" || lower == "@recycle";
+// The recycle bins, snapshots and metadata of Windows, Synology, QNAP and NetApp have deleted files.
+constexpr std::string_view kSystemFolders[] = {"$recycle.bin", "#recycle", "#snapshot",
+                                               "@eadir",       "@recycle", "@recently-snapshot",
+                                               "~snapshot"};
+
+// After these errors, the files are not deleted, and return with their disk.
+bool IsFaultOfDisk(int error) {
+  return error == EIO || error == ENOTCONN || error == ESTALE || error == EHOSTDOWN ||
+         error == EHOSTUNREACH || error == ETIMEDOUT || error == ENODEV;
+}
+
+void SetStamp(const struct stat& status, DocumentFile* file) {
+  file->inode = status.st_ino;
+  file->bytes = status.st_size;
+  file->changed_ns = status.st_ctim.tv_sec * 1'000'000'000 + status.st_ctim.tv_nsec;
+  file->modified_ns = status.st_mtim.tv_sec * 1'000'000'000 + status.st_mtim.tv_nsec;
+}
+
+bool HasStamp(const DocumentFile& file, const struct stat& status) {
+  DocumentFile now = file;
+  SetStamp(status, &now);
+  return now == file;
 }
 
 class FolderWalk {
  public:
-  FolderWalk(std::filesystem::path root, const std::vector<std::string>& excluded_paths)
-      : root_(std::move(root)) {
-    for (const std::string& path : excluded_paths) {
-      struct stat status = {};
-      if (::stat(path.c_str(), &status) == 0) excluded_.emplace(status.st_dev, status.st_ino);
-      std::error_code ignored;
-      excluded_paths_.insert(std::filesystem::canonical(path, ignored));
-    }
-  }
+  FolderWalk(std::filesystem::path root, const ExcludedFiles& excluded, const OnWalkStep& on_step)
+      : root_(std::move(root)), excluded_(excluded), on_step_(on_step) {}
 
   // `prefix` begins the names of the folder's files.
   Status Enter(const std::filesystem::path& folder, const std::string& prefix) {
+    if (on_step_) on_step_(folder.c_str(), /*is_folder=*/true);
     std::error_code error;
     for (std::filesystem::directory_iterator entry(folder, error), end; entry != end;
          entry.increment(error)) {
@@ -55,7 +66,8 @@ class FolderWalk {
       KV_RETURN_IF_ERROR(Visit(*entry, prefix + DocumentName(name)));
     }
     if (!error) return OkStatus();
-    if (prefix.empty()) return NotFound("{}: {}", folder.string(), error.message());
+    if (prefix.empty() || IsFaultOfDisk(error.value()))
+      return NotFound("{}: {}", folder.string(), error.message());
     files_.push_back({prefix, folder, "this folder cannot be read: " + error.message()});
     return OkStatus();
   }
@@ -63,18 +75,18 @@ class FolderWalk {
   std::vector<DocumentFile> TakeFiles() { return std::move(files_); }
 
  private:
-  using FileId = std::pair<dev_t, ino_t>;
-
   Status Visit(const std::filesystem::directory_entry& entry, const std::string& name) {
     if (++entry_count_ > kMaxFolderEntries || document_count_ > kMaxDocuments) return TooLarge();
     DocumentFile file = {name, entry.path()};
+    if (on_step_) on_step_(file.path.c_str(), /*is_folder=*/false);
     struct stat status = {};
     if (::stat(file.path.c_str(), &status) != 0) {
+      if (IsFaultOfDisk(errno)) return NotFound("{}: {}", file.path, std::strerror(errno));
       file.problem = std::strerror(errno);
     } else if (LeavesRoot(entry)) {
       file.problem = "it is a link that leads out of the folder; copy its target instead";
-    } else if (excluded_.contains({status.st_dev, status.st_ino}) ||
-               excluded_paths_.contains(entry.path())) {
+    } else if (excluded_.ids.contains({status.st_dev, status.st_ino}) ||
+               excluded_.paths.contains(file.path)) {
       // Under a new name, nothing would tell such a folder from the others.
       if (!S_ISDIR(status.st_mode)) return OkStatus();
       return InvalidArgument(
@@ -86,9 +98,7 @@ class FolderWalk {
     } else if (const Status kind = CheckDocumentKind(name); !kind.ok()) {
       file.problem = MessageOf(kind);
     } else {
-      file.inode = status.st_ino;
-      file.bytes = status.st_size;
-      file.changed_ns = status.st_ctim.tv_sec * 1'000'000'000 + status.st_ctim.tv_nsec;
+      SetStamp(status, &file);
       ++document_count_;
     }
     files_.push_back(std::move(file));
@@ -116,7 +126,7 @@ class FolderWalk {
     const auto is_hidden_folder = [&](const std::filesystem::path& excluded) {
       return has_target(excluded) && std::ranges::mismatch(excluded, root_).in1 != excluded.end();
     };
-    return !has_target(root_) || std::ranges::any_of(excluded_paths_, is_hidden_folder);
+    return !has_target(root_) || std::ranges::any_of(excluded_.paths, is_hidden_folder);
   }
 
   Status TooLarge() const {
@@ -126,9 +136,9 @@ class FolderWalk {
   }
 
   const std::filesystem::path root_;  // Canonical.
-  std::set<FileId> excluded_;
-  std::set<std::filesystem::path> excluded_paths_;  // An editor may replace a file during the walk.
-  std::set<FileId> entered_;                        // The subfolders that lead to the current one.
+  const ExcludedFiles& excluded_;
+  const OnWalkStep& on_step_;
+  std::set<FileId> entered_;  // The subfolders that lead to the current one.
   std::vector<DocumentFile> files_;
   size_t entry_count_ = 0;
   size_t document_count_ = 0;
@@ -144,18 +154,30 @@ std::string NormalizedName(std::string_view path, decltype(&utf8proc_NFC) normal
 
 }  // namespace
 
-std::string DocumentName(std::string_view path) { return NormalizedName(path, utf8proc_NFC); }
+std::string DocumentName(std::string_view path) {
+  const auto is_ascii = [](char byte) { return static_cast<unsigned char>(byte) < 0x80; };
+  return std::ranges::all_of(path, is_ascii) ? std::string(path)
+                                             : NormalizedName(path, utf8proc_NFC);
+}
 
 std::string FoldedName(std::string_view path) {
   return NormalizedName(path, utf8proc_NFKC_Casefold);
 }
 
-StatusOr<std::vector<DocumentFile>> ListDocumentFiles(
-    const std::string& folder, const std::vector<std::string>& excluded_paths) {
+// Word's lock files are hidden on Windows.
+bool IsHiddenName(std::string_view name) {
+  const auto is_it = [name](std::string_view folder) { return EqualsIgnoreCase(name, folder); };
+  return name.starts_with('.') || name.starts_with("~$") ||
+         std::ranges::any_of(kSystemFolders, is_it);
+}
+
+StatusOr<std::vector<DocumentFile>> ListDocumentFiles(const std::string& folder,
+                                                      const ExcludedFiles& excluded,
+                                                      const OnWalkStep& on_step) {
   std::error_code error;
   const std::filesystem::path root = std::filesystem::canonical(folder, error);
   if (error) return NotFound("{}: {}", folder, error.message());
-  FolderWalk walk(root, excluded_paths);
+  FolderWalk walk(root, excluded, on_step);
   KV_RETURN_IF_ERROR(walk.Enter(root, ""));
   std::vector<DocumentFile> files = walk.TakeFiles();
   std::ranges::sort(files, {},
@@ -165,6 +187,18 @@ StatusOr<std::vector<DocumentFile>> ListDocumentFiles(
     files[i].problem = "another file has this name in another encoding; rename one of them";
   }
   return files;
+}
+
+bool IsAsListed(const DocumentFile& file) {
+  struct stat status = {};
+  return ::stat(file.path.c_str(), &status) == 0 && HasStamp(file, status);
+}
+
+bool IsReadableAsListed(const DocumentFile& file) {
+  if (!IsAsListed(file)) return false;  // A device in its place must not be opened.
+  const Descriptor opened(::open(file.path.c_str(), O_RDONLY | O_NONBLOCK | O_CLOEXEC));
+  struct stat status = {};
+  return opened.get() >= 0 && ::fstat(opened.get(), &status) == 0 && HasStamp(file, status);
 }
 
 StatusOr<std::string> ReadDocumentFile(const DocumentFile& file) {

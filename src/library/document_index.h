@@ -1,14 +1,15 @@
 // DocumentIndex: chooses the part of a document that fits a chat's questions.
 //
-// It ranks passages by BM25, with SQLite's FTS5, and a part counts as its best passage. The choice depends
-// only on the questions and the documents, so every server makes the same one.
-// Thread: any. Source: Robertson and Zaragoza, "The Probabilistic Relevance Framework", 2009.
+// It ranks passages by BM25, with SQLite's FTS5, and a part counts as its best passage.
+// Invariant: the choice depends only on the questions and the documents, and not on the order in which
+//            they came and went. So every server makes the same one.
+// Thread:    any may choose, while one updates or saves.
+// Source:    Robertson and Zaragoza, "The Probabilistic Relevance Framework", 2009.
 #ifndef KVASIR_LIBRARY_DOCUMENT_INDEX_H_
 #define KVASIR_LIBRARY_DOCUMENT_INDEX_H_
 
 #include <atomic>
 #include <cstdint>
-#include <functional>
 #include <map>
 #include <memory>
 #include <optional>
@@ -20,52 +21,70 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "library/document.h"
-
-struct sqlite3;
+#include "library/memory_database.h"
 
 namespace kvasir {
 
-struct ChosenPart {
-  std::shared_ptr<const Document> document;
-  uint32_t number = 0;  // In its `parts`.
-};
-
 class DocumentIndex {
  public:
-  using Filter = std::function<bool(const Document&)>;
+  // With empty `bytes`, it has no documents.
+  // REQUIRES: other `bytes` are from Save, for equal documents.
+  static StatusOr<std::unique_ptr<DocumentIndex>> Open(std::string_view bytes = {},
+                                                       const Documents& documents = {});
 
-  // The bytes of a database for these documents. It fails once `stops` is set. Cost: linear in the text.
-  static StatusOr<std::string> Write(const Documents& documents, const std::atomic<bool>& stops);
-  // REQUIRES: `bytes` are from Write, for equal documents.
-  static StatusOr<std::unique_ptr<DocumentIndex>> Open(const Documents& documents,
-                                                       std::string bytes);
-  ~DocumentIndex();
+  // Makes these its documents. Meanwhile a choice sees either the
+  // earlier ones or these. Cost: linear in the text that came or went. It fails once `stops` is set,
+  // and must not be used after a failure.
+  Status Update(const Documents& documents, const std::atomic<bool>& stops) KV_EXCLUDES(mutex_);
+  // The bytes have no word of a document that has gone. Cost: linear in the whole index.
+  StatusOr<std::string> Save() const KV_EXCLUDES(mutex_);
 
-  // Chooses among the documents whose names begin with `prefix`, and that `allows`. The first question
-  // that matches one chooses it, and a later question moves only to a part that fits clearly better.
-  // nullopt: no question shares a word with any.
+  // Chooses within `path`, which is empty, a subfolder with a slash at its end, or a document's name.
+  // The first question that matches a part chooses it, and a later question moves only to a part that
+  // fits clearly better. nullopt: no question shares a word with any.
   StatusOr<std::optional<ChosenPart>> Choose(std::span<const std::string> questions,
-                                             std::string_view prefix, const Filter& allows) const
-      KV_EXCLUDES(mutex_);
+                                             std::string_view path) const KV_EXCLUDES(mutex_);
 
  private:
-  struct Rows {
-    int64_t first = 0;
-    int64_t last = 0;
+  // Each passage of a part is one row.
+  struct IndexedPart {
+    ChosenPart part;
+    int64_t first_row = 0;
+    int64_t end_row = 0;
   };
-  using Scores = std::map<uint32_t, double>;  // By the place in parts_.
+  // The rows within a path. Those of other documents may lie between the first and the last.
+  struct Scope {
+    int64_t first_row = 0;
+    int64_t last_row = INT64_MAX;
+    std::vector<bool> has_part = {};  // By the place in parts_. Empty: it has all.
+  };
+  using Scores = std::map<size_t, double>;  // By the place in parts_.
 
   DocumentIndex() = default;
 
-  Rows RowsOf(std::string_view prefix) const;
-  StatusOr<std::string> QueryOf(const std::string& question, const Rows& rows) const;
-  StatusOr<Scores> Score(const std::string& question, const Rows& rows, const Filter& allows) const;
+  Status Load(std::string_view bytes, const Documents& documents) KV_EXCLUDES(mutex_);
+  Status AddRows(const std::shared_ptr<const Document>& document, std::vector<IndexedPart>* added)
+      KV_EXCLUDES(mutex_);
+  Status RemoveRows(const IndexedPart& indexed) KV_EXCLUDES(mutex_);
+  Status PadRows(int64_t count) KV_EXCLUDES(mutex_);
+  Status Write(std::string_view sql, SqliteStatements::Values values = {}) KV_EXCLUDES(mutex_);
 
-  mutable Mutex mutex_;  // For the use of `database_`.
-  std::string bytes_;    // `database_` reads them in place.
-  sqlite3* database_ = nullptr;
-  std::vector<ChosenPart> parts_;      // In the order of the documents.
-  std::vector<uint32_t> part_of_row_;  // A row is a passage. Ascending.
+  std::optional<size_t> PartOfRow(int64_t row) const KV_REQUIRES(mutex_);
+  // SQLite calls it during a choice, which holds the lock.
+  bool IsInScope(int64_t row) const KV_THREAD_ATTRIBUTE(no_thread_safety_analysis);
+  Scope ScopeOf(std::string_view path) const KV_REQUIRES(mutex_);
+  StatusOr<Scores> Score(const std::string& question) const KV_REQUIRES(mutex_);
+  StatusOr<Scores> Rank(const std::string& query) const KV_REQUIRES(mutex_);
+  size_t BestOf(const Scores& scores) const KV_REQUIRES(mutex_);
+
+  mutable Mutex mutex_;
+  mutable MemoryDatabase database_ KV_GUARDED_BY(mutex_);
+  mutable Scope scope_ KV_GUARDED_BY(mutex_);             // That of the running choice.
+  std::vector<IndexedPart> parts_ KV_GUARDED_BY(mutex_);  // In the order of their rows.
+  int64_t passage_count_ KV_GUARDED_BY(mutex_) = 0;
+  int64_t next_row_ = 0;  // These three belong to the updating thread.
+  int64_t empty_row_count_ = 0;
+  bool has_removed_rows_ = false;
 };
 
 }  // namespace kvasir

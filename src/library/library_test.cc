@@ -4,14 +4,16 @@
 #include <gtest/gtest.h>
 #include <unistd.h>
 
+#include <cstdlib>
 #include <filesystem>
 #include <fstream>
 #include <set>
 
 #include "base/eventually_for_test.h"
-#include "base/strings.h"
-#include "library/converter.h"
-#include "library/search_words.h"
+#include "base/manual_clock_for_test.h"
+#include "io/folder_disk.h"
+#include "io/text_file.h"
+#include "library/text_sweeper.h"
 
 namespace kvasir {
 namespace {
@@ -20,81 +22,308 @@ using testing::Contains;
 using testing::ElementsAre;
 using testing::HasSubstr;
 using testing::IsEmpty;
-using testing::Pair;
 
-std::vector<std::string> PartsOf(std::string_view text, uint32_t max_bytes) {
-  const auto bytes_of = [](std::string_view piece) { return static_cast<uint32_t>(piece.size()); };
-  std::vector<std::string> texts;
-  for (const Document::Part& part : CutIntoParts(text, max_bytes, bytes_of))
-    texts.push_back(part.text);
-  return texts;
-}
+// A converter that copies its input. With HANG it first waits while the file `hangs` exists, and with
+// KILL it is killed while that file exists.
+constexpr std::string_view kStandInConverter = R"(#!/bin/sh
+[ "$1" = --version ] && echo pandoc 3.12 && exit
+text=$(cat)
+case $text in
+  *HANG*) while [ -e {0}/hangs ]; do sleep 0.02; done;;
+  *KILL*) [ -e {0}/hangs ] && kill -9 $$;;
+esac
+echo "$text"
+)";
 
-TEST(Parts, EndAtTheLargestUnitThatFits) {
-  EXPECT_THAT(PartsOf("a b\n\nc d\n\ne", 8), ElementsAre("a b\n\n", "c d\n\ne"));
-  EXPECT_THAT(PartsOf("one two three", 8), ElementsAre("one two ", "three"));
-  EXPECT_THAT(PartsOf("äöü", 5), ElementsAre("äö", "ü"));
-}
-
-TEST(SearchWords, FollowTheScript) {
-  EXPECT_THAT(SearchWords("It's 5G!"), ElementsAre("it", "s", "5g"));
-  EXPECT_THAT(SearchWords("Beneﬁts, Straße, ＡＢ１"), ElementsAre("benefits", "strasse", "ab1"));
-  EXPECT_THAT(SearchWords("东京都x"), ElementsAre("东京", "京都", "x"));
-  EXPECT_THAT(SearchWords("библиотеками дом"), ElementsAre("библио", "дом"));
-}
-
-class DocumentChoice : public testing::Test {
+// The test makes the library's turns itself, on a clock of its own.
+class LibraryTest : public testing::Test {
  protected:
-  void Add(const std::string& name, const std::string& text) {
-    documents_.push_back(std::make_shared<Document>(Document{name, {{text}}}));
+  LibraryTest() {
+    Put("../bin/pandoc", fmt::format(kStandInConverter, work_.string()));
+    std::filesystem::permissions(work_ / "bin/pandoc", std::filesystem::perms::owner_all);
+    ::setenv("PATH", fmt::format("{}/bin:{}", work_.string(), path_).c_str(), /*replace=*/1);
+    ::setenv("XDG_STATE_HOME", (work_ / "state").c_str(), /*replace=*/1);
+    std::filesystem::create_directory(work_ / "kv");
+    Put("../hangs", "");
+    Put("leave.txt", "thirty days of leave");
+    Put("parking.txt", "permits last for days");
+  }
+  ~LibraryTest() override {
+    library_.reset();
+    ::setenv("PATH", path_.c_str(), /*replace=*/1);
+    ::unsetenv("XDG_STATE_HOME");
+    std::error_code ignored;
+    std::filesystem::remove_all(work_, ignored);
   }
 
-  std::string Chosen(const std::vector<std::string>& questions) const {
-    const std::atomic<bool> stops = false;
-    const LibraryView view = {
-        documents_,
-        DocumentIndex::Open(documents_, DocumentIndex::Write(documents_, stops).value()).value()};
-    const std::optional<ChosenPart> part = view.Choose("", questions).value();
-    return part.has_value() ? part->document->name : "";
+  // It replaces the file, so that the change shows however coarse the file system's times are.
+  void Put(const std::string& name, const std::string& text) const {
+    const std::filesystem::path path = (folder_ / name).lexically_normal();
+    std::filesystem::create_directories(path.parent_path());
+    std::ofstream(work_ / "unsaved") << text;
+    std::filesystem::rename(work_ / "unsaved", path);
   }
 
- private:
-  Documents documents_;
+  void Start(const std::string& edition = "1", uint64_t max_kept_bytes = UINT64_MAX) {
+    const auto count = [counted = counted_ =
+                            std::make_shared<std::set<std::string>>()](std::string_view text) {
+      counted->emplace(text);  // The library counts one text at a time.
+      return static_cast<uint32_t>(text.size());
+    };
+    library_.emplace(
+        Library::Options{.folder = folder_,
+                         .converted = {work_ / "kv", "kb", folder_, {}, max_kept_bytes},
+                         .max_part_tokens = 32,
+                         .count_tokens = count,
+                         .edition = edition,
+                         .clock = clock_});
+    library_->Turn();
+  }
+
+  // A turn after that time. It lists the folder.
+  void Pass(TimeUs us = FileTable::kSettleUs) {
+    clock_->Advance(us);
+    library_->AskForListing();
+    library_->Turn();
+  }
+
+  // Lets a change be seen, and settle.
+  void Follow() {
+    Pass();
+    Pass();
+  }
+
+  bool Reaches(const std::string& name, FileState state) {
+    return Eventually([&] {
+      library_->Turn();
+      return library_->view()->Find(name)->state == state;
+    });
+  }
+
+  // The text that the question gets, or the kind of its choice.
+  std::string Answer(const std::string& question, std::string_view path = "") const {
+    constexpr const char* kKinds[] = {"",        "no match",   "pending", "skipped",
+                                      "unknown", "first scan", "failed"};
+    const LibraryChoice choice = library_->view()->Choose(path, {&question, 1});
+    if (choice.kind != LibraryChoice::Kind::kPart) return kKinds[static_cast<int>(choice.kind)];
+    const std::string& text = choice.part.document->parts.at(choice.part.number).text;
+    return text.substr(0, text.find('\n'));
+  }
+
+  bool Keeps(std::string_view word) const {
+    for (const auto& entry : std::filesystem::recursive_directory_iterator(work_ / "kv")) {
+      if (ReadBinary(entry.path(), kMaxTextBytes).value_or("").find(word) != std::string::npos)
+        return true;
+    }
+    return false;
+  }
+
+  // As if the last start had seen a disk at this place.
+  std::string RecordMount(const std::filesystem::path& point) const {
+    const std::string record = RecordOfMounts(folder_) + ".library";
+    std::ofstream(record) << point.string() << " \n" << folder_.string();
+    return record;
+  }
+
+  const std::filesystem::path work_ = testing::TempDir() + fmt::format("states-{}", ::getpid());
+  const std::filesystem::path folder_ = work_ / "papers";
+  const std::string path_ = std::getenv("PATH");
+  const std::shared_ptr<ManualClock> clock_ = std::make_shared<ManualClock>();
+  std::shared_ptr<std::set<std::string>> counted_;  // The texts that this start has tokenized.
+  std::optional<Library> library_;
 };
 
-std::string Repeated(std::string_view text, size_t count) {
-  return JoinTexts(std::vector<std::string>(count, std::string(text)), " ");
+TEST_F(LibraryTest, AFileWithEqualBytesKeepsItsDocumentAndItsQuestions) {
+  Start();
+  const std::shared_ptr<const LibraryFile> before = library_->view()->Find("leave.txt");
+  Put("leave.txt", "thirty days of leave");
+  EXPECT_FALSE(IsReadableAsListed(before->file));
+  Pass();
+  EXPECT_EQ(Answer("Days of leave?"), "pending");
+  Pass();
+  EXPECT_EQ(library_->view()->Find("leave.txt")->document, before->document);
+  EXPECT_TRUE(IsReadableAsListed(library_->view()->Find("leave.txt")->file));
+  EXPECT_EQ(Answer("Days of leave?"), "thirty days of leave");
 }
 
-TEST_F(DocumentChoice, AChatMovesOnlyForAClearLeadAndTiesGoByName) {
-  Add("a.txt", "otters swim in the rivers");
-  Add("b.txt", "eagles soar mountains");
-  Add("c.txt", "eagles soar mountains");
-  for (int number = 10; number < 90; ++number)
-    Add(fmt::format("d{}.txt", number), "some other words");
-  EXPECT_EQ(Chosen({"What is in the zoo?"}), "");
-  EXPECT_EQ(Chosen({"Zebras?", "An eagle?"}), "b.txt");
-  EXPECT_EQ(Chosen({"Otters?", "Do they soar?"}), "a.txt");
-  EXPECT_EQ(Chosen({"Otters?", "Do eagles soar in mountains?"}), "b.txt");
+TEST_F(LibraryTest, TheKernelsNoticeOfAChangeNeedsNoRegularListing) {
+  Start();
+  Put("new.txt", "quokkas");
+  library_->Turn();
+  EXPECT_EQ(Answer("Quokkas?"), "quokkas");
 }
 
-TEST_F(DocumentChoice, AChatCanMoveInALibraryOfTwoDocuments) {
-  Add("leave.txt", "Everyone has thirty days of leave.");
-  Add("vpn.txt", "To reset the password, call the desk.");
-  EXPECT_EQ(Chosen({"How much leave do I have?", "How do I reset the VPN password?"}), "vpn.txt");
+TEST_F(LibraryTest, AFileThatAnEditorRemovesOrEmptiesForAMomentKeepsItsQuestions) {
+  Start();
+  std::filesystem::remove(folder_ / "leave.txt");
+  Pass();
+  EXPECT_EQ(Answer("Days of leave?"), "pending");
+  Put("leave.txt", "");
+  Pass(1);
+  EXPECT_EQ(Answer("Days of leave?"), "pending");
+  Put("leave.txt", "forty days of leave");
+  Follow();
+  EXPECT_EQ(Answer("Days of leave?"), "forty days of leave");
+  std::filesystem::remove(folder_ / "leave.txt");
+  Follow();
+  EXPECT_EQ(Answer("Days of leave?"), "permits last for days");
+  EXPECT_EQ(Answer("", "leave.txt"), "unknown");
 }
 
-TEST_F(DocumentChoice, TheSubjectOfHalfOfTheLibraryOutweighsAChanceWord) {
-  Add("leave.txt", Repeated("Paid leave is counted in days.", 120));
-  Add("vpn.txt", Repeated("The tunnel needs a password.", 120) + " That is not much.");
-  EXPECT_EQ(Chosen({"How much paid leave do I have?"}), "leave.txt");
+TEST_F(LibraryTest, AChangedFileWinsItsQuestionsUntilItIsConverted) {
+  Put("boiler.html", "boiler days");
+  Start();
+  ASSERT_TRUE(Reaches("boiler.html", FileState::kReady));
+  Put("boiler.html", "HANG boiler");
+  Follow();
+  Pass(5 * Library::kSlowConversionUs);
+  EXPECT_EQ(Answer("Boiler days?"), "pending");
+  EXPECT_EQ(Answer("Leave?"), "thirty days of leave");
+  EXPECT_THAT(library_->Troubles(), ElementsAre(HasSubstr("converting boiler.html")));
+  std::filesystem::remove(work_ / "hangs");
+  ASSERT_TRUE(Reaches("boiler.html", FileState::kReady));
+  EXPECT_EQ(Answer("Boiler days?"), "HANG boiler");
+  EXPECT_THAT(library_->Troubles(), IsEmpty());
+  EXPECT_FALSE(Keeps("boiler days"));
 }
 
-TEST_F(DocumentChoice, AQuestionCountsBeforeAndAfterAPastedText) {
-  Add("a.txt", "otters");
-  Add("b.txt", "eagles");
-  EXPECT_EQ(Chosen({Repeated("pasted", 500) + " Eagles?"}), "b.txt");
-  EXPECT_EQ(Chosen({"Eagles? " + Repeated("pasted", 500)}), "b.txt");
+TEST_F(LibraryTest, SlowConvertersDelayOnlyTheirOwnFilesAndTheFirstScanOnlyForAWhile) {
+  for (const char* name : {"a.html", "b.html", "c.html"}) Put(name, "HANG");
+  Put("d.html", "quick");
+  Start();
+  Pass(1'000'000);
+  ASSERT_TRUE(Reaches("d.html", FileState::kReady));
+  EXPECT_EQ(Answer("Leave?"), "first scan");
+  EXPECT_EQ(Answer("", "leave.txt"), "thirty days of leave");
+  Pass(Library::kSlowConversionUs);
+  EXPECT_EQ(Answer("Quick?"), "quick");
+  EXPECT_EQ(Answer("", "a.html"), "pending");
+  Put("e.html", "HANG quick");
+  Pass();
+  EXPECT_EQ(Answer("Quick?"), "quick");
+  EXPECT_EQ(Answer("", "e.html"), "pending");
+}
+
+TEST_F(LibraryTest, AKilledConversionIsSkippedUntilARetrySucceeds) {
+  Put("boiler.html", "boiler days");
+  Start();
+  ASSERT_TRUE(Reaches("boiler.html", FileState::kReady));
+  Put("boiler.html", "KILL boiler");
+  Follow();
+  ASSERT_TRUE(Reaches("boiler.html", FileState::kSkipped));
+  EXPECT_EQ(Answer("Boiler?"), "no match");
+  std::filesystem::remove(work_ / "hangs");
+  Pass(10'000'000);
+  EXPECT_FALSE(library_->view()->Find("boiler.html")->is_in_first_try());
+  ASSERT_TRUE(Reaches("boiler.html", FileState::kReady));
+  EXPECT_EQ(Answer("Boiler?"), "KILL boiler");
+}
+
+TEST_F(LibraryTest, ADoubtedFileIsReadAgainEvenIfItLooksUnchanged) {
+  Start();
+  library_->Doubt(library_->view()->Find("leave.txt"));
+  library_->Turn();
+  EXPECT_EQ(Answer("Leave?"), "pending");
+  Pass();
+  EXPECT_EQ(Answer("Leave?"), "thirty days of leave");
+}
+
+TEST_F(LibraryTest, AnOldTextStaysForFailoverUntilAClear) {
+  Start();
+  const std::shared_ptr<const Document> old = library_->view()->Find("leave.txt")->document;
+  Put("leave.txt", "forty days of leave");
+  Follow();
+  EXPECT_THAT(library_->VersionsOf("leave.txt"), Contains(old));
+  std::filesystem::remove(folder_ / "parking.txt");
+  const Library::Ticket listing = library_->Clear();
+  EXPECT_TRUE(library_->view()->awaits_listing);
+  EXPECT_THAT(library_->VersionsOf("parking.txt"), IsEmpty());
+  library_->Turn();
+  EXPECT_TRUE(library_->HasListed(listing));
+  EXPECT_FALSE(library_->view()->awaits_listing);
+  EXPECT_FALSE(library_->view()->Find("parking.txt")->answers());
+  Follow();
+  EXPECT_THAT(library_->VersionsOf("parking.txt"), IsEmpty());
+  EXPECT_THAT(library_->VersionsOf("leave.txt"), ElementsAre(testing::Ne(old)));
+}
+
+TEST_F(LibraryTest, ALaterStartTokenizesOnlyWhatHasChanged) {
+  Put("a.txt", "otters swim in rivers\n\neagles soar high");
+  Start();
+  EXPECT_THAT(*counted_, Contains("eagles soar high"));
+  Start();
+  EXPECT_THAT(*counted_, IsEmpty());
+  EXPECT_EQ(Answer("Eagles?"), "eagles soar high");
+  Put("leave.txt", "eagles, eagles");
+  Start();
+  EXPECT_THAT(*counted_, ElementsAre("eagles, eagles"));
+  EXPECT_EQ(Answer("Eagles?"), "eagles, eagles");
+  Start("2");
+  EXPECT_THAT(*counted_, Contains("eagles soar high"));
+}
+
+TEST_F(LibraryTest, TheDiskLosesTheWordsOfADeletedFileAtOnceAndGetsANewIndexLater) {
+  Put("a.txt", "zorilla");
+  Start();
+  EXPECT_TRUE(Keeps("zorilla"));
+  std::filesystem::remove(folder_ / "a.txt");
+  Follow();
+  EXPECT_FALSE(Keeps("a.txt") || Keeps("parking.txt"));
+  Pass(1'000'000);
+  EXPECT_TRUE(Keeps("parking.txt"));
+  EXPECT_FALSE(Keeps("zorilla"));
+}
+
+TEST_F(LibraryTest, WhatExceedsTheQuotaIsNotKeptAndStillAnswers) {
+  Put("a.html", "small text");
+  Start("1", /*max_kept_bytes=*/1000);
+  ASSERT_TRUE(Reaches("a.html", FileState::kReady));
+  EXPECT_TRUE(Keeps("small text"));
+  EXPECT_FALSE(Keeps("SQLite format"));
+  EXPECT_EQ(Answer("Leave?"), "thirty days of leave");
+}
+
+TEST_F(LibraryTest, AStartWithoutASubfoldersDiskAnswersAndErasesNothingUntilItsRecordIsDeleted) {
+  Put("share/a.html", "boiler days");
+  Start();
+  ASSERT_TRUE(Reaches("share/a.html", FileState::kReady));
+  std::filesystem::remove(folder_ / "share/a.html");
+  const std::string record = RecordMount(folder_ / "share");
+  Start();
+  Follow();
+  EXPECT_EQ(Answer("Leave?"), "failed");
+  EXPECT_THAT(library_->view()->problem, HasSubstr("gone for good, delete " + record));
+  EXPECT_TRUE(Keeps("boiler days"));
+  std::filesystem::remove(record);
+  Pass();
+  EXPECT_EQ(Answer("Leave?"), "thirty days of leave");
+  EXPECT_FALSE(Keeps("boiler days"));
+}
+
+TEST_F(LibraryTest, AnotherFoldersTextsAreErasedOnlyIfItsRecordShowsThatItWasDeleted) {
+  Put("a.html", "boiler days");
+  Start();
+  ASSERT_TRUE(Reaches("a.html", FileState::kReady));
+  const auto stays = [this](const std::vector<std::string>& served) {
+    TextSweeper::Sweep(work_ / "kv", served);
+    return Keeps("boiler days");
+  };
+  EXPECT_TRUE(stays({}));
+  std::filesystem::remove_all(folder_);
+  EXPECT_TRUE(stays({folder_}));
+  std::filesystem::remove(RecordMount(folder_));
+  EXPECT_TRUE(stays({}));
+  RecordMount(folder_);
+  EXPECT_TRUE(stays({}));
+  RecordMount("/proc");
+  EXPECT_FALSE(stays({}));
+}
+
+TEST_F(LibraryTest, SnapshotsOfNetworkStorageAreNoDocuments) {
+  for (const char* name : {"#snapshot", "@Recently-Snapshot", "~snapshot", "sub/@eaDir"})
+    Put(fmt::format("{}/daily/fees.md", name), "fees");
+  Start();
+  EXPECT_EQ(library_->view()->files.size(), 2);
 }
 
 TEST(DocumentFiles, APathThatLeadsElsewhereSinceTheListingIsNotRead) {
@@ -107,52 +336,6 @@ TEST(DocumentFiles, APathThatLeadsElsewhereSinceTheListingIsNotRead) {
   std::filesystem::rename(folder / ".keys", folder / "a.txt");
   EXPECT_FALSE(ReadDocumentFile(file).ok());
   std::filesystem::remove_all(folder);
-}
-
-TEST(Library, ALaterStartTokenizesOnlyWhatHasChanged) {
-  const std::filesystem::path work = testing::TempDir() + fmt::format("starts-{}", ::getpid());
-  const std::filesystem::path folder = work / "papers";
-  std::filesystem::create_directories(folder);
-  for (const char* name : {"a.txt", "copy.txt"})
-    std::ofstream(folder / name) << "otters swim\n\neagles soar";
-  std::ofstream(folder / "b.txt") << "moles dig";
-  // The texts that a start has tokenized, and the part that it chooses for "Eagles?".
-  const auto start = [&](const std::string& edition) {
-    std::set<std::string> counted;
-    const auto count = [&counted](std::string_view text) {
-      counted.emplace(text);
-      return static_cast<uint32_t>(text.size());
-    };
-    Library library({.folder = folder,
-                     .converted = {work, "kb", folder},
-                     .max_part_tokens = 16,
-                     .count_tokens = count,
-                     .edition = edition});
-    const auto has_index = [&library] {
-      if (library.view()->index == nullptr) library.Scan();
-      return library.view()->index != nullptr;
-    };
-    EXPECT_TRUE(Eventually(has_index));
-    const std::vector<std::string> questions = {"Eagles?"};
-    const ChosenPart part = library.view()->Choose("", questions).value().value_or(ChosenPart());
-    return std::pair(counted, part.document->parts.at(part.number).text);
-  };
-  EXPECT_THAT(start("1"), Pair(Contains("eagles soar"), "eagles soar"));
-  EXPECT_THAT(start("1"), Pair(IsEmpty(), "eagles soar"));
-  std::ofstream(folder / "b.txt") << "eagles, eagles";
-  EXPECT_THAT(start("1"), Pair(ElementsAre("eagles, eagles"), "eagles, eagles"));
-  EXPECT_THAT(start("2"), Pair(Contains("eagles soar"), "eagles, eagles"));
-  std::filesystem::remove_all(work);
-}
-
-TEST(Converter, GetsNoVariablesAndIsEndedAtItsLimits) {
-  const std::atomic<bool> stops = false;
-  EXPECT_EQ(RunConverter({"cat"}, "text", stops).value(), "text");
-  EXPECT_EQ(RunConverter({"env"}, "", stops).value(), "LC_ALL=C.UTF-8\n");
-  EXPECT_THAT(MessageOf(RunConverter({"yes"}, "", stops, {.output_bytes = 4096}).status()),
-              HasSubstr("longer than"));
-  EXPECT_THAT(MessageOf(RunConverter({"sleep", "1000"}, "", stops, {.time_us = 0}).status()),
-              HasSubstr("has not ended"));
 }
 
 }  // namespace

@@ -14,6 +14,7 @@
 #include "io/log.h"
 #include "io/text_file.h"
 #include "library/document_files.h"
+#include "library/folder_record.h"
 #include "text/jinja/unicode.h"
 #include "text/utf8.h"
 
@@ -82,10 +83,12 @@ StatusOr<std::string> ReadPromptFile(const std::string& path) {
   return text;
 }
 
-// A folder that hangs is left to the library's own scan.
+// A folder that hangs, or whose disk is unmounted, is left to the library's own scan.
 Status CheckLibraryFolder(const NamedPrompt& prompt, DiskCalls& disk) {
   const auto list = [prompt] {
-    return ListDocumentFiles(prompt.folder, prompt.excluded_paths).status();
+    const Status status =
+        ListDocumentFiles(prompt.folder, ExcludedPaths(prompt.excluded_paths).Resolve()).status();
+    return status.ok() || !FolderRecord(prompt.folder).CheckMounts().ok() ? OkStatus() : status;
   };
   return disk.Ask(list).value_or(OkStatus());
 }

@@ -212,14 +212,20 @@ Status Server::OpenPrompts() {
   }
   // Converted texts reveal the documents, so they are saved only where their KV is.
   const bool keeps_texts = served_->home_of_prompts == opener_.DiskDirectory();
+  const uint64_t quota = ParseKvDisk(opener_.disk).value_or(DiskStore::Options()).max_bytes;
+  std::vector<std::string> folders;
   for (const NamedPrompts::Prompt& prompt : service_->prompts().all()) {
     const PromptFolder folder(served_->home_of_prompts, prompt->name,
-                              keeps_texts ? prompt->folder : "", opener_.key);
+                              keeps_texts ? prompt->folder : "", opener_.key,
+                              quota == 0 ? UINT64_MAX : DiskSpace::MaxTextBytes(quota));
     folder.Create();
     if (prompt->folder.empty()) continue;
     libraries_.push_back(std::make_shared<ServedLibrary>(*prompt, *served_, folder));
     service_->AddLibrary(prompt->name, libraries_.back());
+    folders.push_back(prompt->folder);
   }
+  if (keeps_texts && !opener_.DiskDirectory().empty() && !served_->stored_prompts.empty())
+    text_sweeper_.emplace(served_->home_of_prompts, folders);
   const TimeUs deadline = clock_.Now() + (parent_ != nullptr ? kChildsFirstScanUs : kFirstScanUs);
   for (const auto& library : libraries_) library->AwaitFirstScan(deadline);
   return OkStatus();

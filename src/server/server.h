@@ -15,6 +15,7 @@
 #include "api/cache/prompt_keeper.h"
 #include "cluster/announcement.h"
 #include "io/media_fetcher.h"
+#include "library/text_sweeper.h"
 #include "server/parent_link.h"
 #include "server/store_opener.h"
 #include "stages/chain.h"
@@ -72,6 +73,7 @@ class Server {
   OpenedStores unused_stores_;  // Only clears use these.
   std::unique_ptr<RequestEngine> engine_;
   std::vector<std::shared_ptr<ServedLibrary>> libraries_;
+  std::optional<TextSweeper> text_sweeper_;    // If the disk has had named prompts before.
   std::optional<PromptKeeper> prompt_keeper_;  // From Run on, if there are prompts.
   std::unique_ptr<NextTurns> next_turns_;      // Null with --read-ahead off.
   std::unique_ptr<MediaFetcher> media_;        // Null without --allowed-media-domains.

@@ -68,6 +68,10 @@ inline constexpr const char* kAnswersField = "X-Kvasir-Answers";
 // The same digest, for `kvasir batch`. If the request has an adapter, a space and that adapter's digest
 // (ModelState::adapter_tag) follow.
 inline constexpr const char* kModelField = "X-Kvasir-Model";
+// For `kvasir batch`: a digest of the name of the library's document that has answered, a space, and a
+// digest of its text. On a 503, it is kDocumentsAreUnread if the library is still reading files.
+inline constexpr const char* kDocumentField = "X-Kvasir-Document";
+inline constexpr const char* kDocumentsAreUnread = "unread";
 // With a list of models: how many working servers have the model that the query names.
 inline constexpr const char* kServersField = "X-Kvasir-Servers";
 // The parts of the request that the model did not get.

@@ -16,6 +16,10 @@ namespace {
 
 constexpr TimeUs kLogProgressUs = 60'000'000;
 
+bool MayPrefill(const LibraryView& view) {
+  return view.phase == LibraryView::Phase::kOpen && !view.awaits_listing;
+}
+
 }  // namespace
 
 PromptStatus::State KeptText::state() const {
@@ -48,8 +52,9 @@ bool KeptPrompt::Outdates(const KeptText& text) const {
   if (generation_.has_ended() || (prompt != prompt_ && prompt->text != prompt_->text)) return true;
   if (!text.part.has_value()) return false;
   const std::shared_ptr<const LibraryView> view = library_->view();
-  const auto current = view->Within(text.part->document->name);
-  return current.empty() || current.front() != text.part->document;
+  const std::shared_ptr<const LibraryFile> file = view->Find(text.part->document->name);
+  // A file that is only touched keeps its document, so that prefill goes on until this is known.
+  return file == nullptr || file->document != text.part->document;
 }
 
 // A new day or an edit at the text's end may leave the blocks as they are.
@@ -76,15 +81,21 @@ void KeptPrompt::TakeText(bool is_new) {
 }
 
 void KeptPrompt::TakeDocuments(bool keeps_old) {
-  std::map<const Document*, std::list<KeptText>> old;
-  while (keeps_old && !texts_.empty()) {
-    std::list<KeptText>& parts = old[texts_.front().part.value().document.get()];
+  auto old = std::exchange(paused_, {});
+  while (!texts_.empty()) {
+    std::list<KeptText>& parts = old[texts_.front().part.value().document];
     parts.splice(parts.end(), texts_, texts_.begin());
   }
-  texts_.clear();
+  if (!keeps_old) old.clear();
   if (prompt_->state == NamedPrompt::State::kFailed) return;
-  for (const std::shared_ptr<const Document>& document : view_->documents) {
-    std::list<KeptText>& parts = old[document.get()];
+  for (const std::shared_ptr<const LibraryFile>& file : view_->files) {
+    if (!file->wins_questions()) continue;
+    const std::shared_ptr<const Document>& document = file->document;
+    std::list<KeptText>& parts = old[document];
+    if (!file->answers() || !MayPrefill(*view_)) {
+      paused_[document] = std::move(parts);
+      continue;
+    }
     while (parts.size() < document->parts.size()) {
       const auto number = static_cast<uint32_t>(parts.size());
       parts.push_back({ChosenPart{document, number}, document->parts[number].tokens});
@@ -130,13 +141,17 @@ uint64_t KeptPrompt::CountDocuments(PromptStatus* status) const {
     if (state != kPrefill && text.state() != kReady) state = text.state();
   }
   for (const auto& [name, state] : states) ++status->document_counts[Index(state)];
-  if (is_library()) library_->SetStates(std::move(states));
+  if (!is_library()) return waiting_tokens;
+  library_->SetStates(std::move(states));
+  status->document_counts[Index(kPrefill)] +=
+      static_cast<uint32_t>(view_->Count(FileState::kNew) + view_->Count(FileState::kChanged));
   return waiting_tokens;
 }
 
 void KeptPrompt::Report(double us_per_token, TimeUs now) {
   using enum PromptStatus::State;
   PromptStatus status = {status_.name, prompt_->Tag()};
+  status.troubles = status_.troubles;
   const uint64_t waiting_tokens = CountDocuments(&status);
   status.seconds_left =
       static_cast<uint32_t>(static_cast<double>(waiting_tokens) * us_per_token / 1e6);
@@ -144,9 +159,10 @@ void KeptPrompt::Report(double us_per_token, TimeUs now) {
                  : status.CountOf(kOnDemand) > 0 ? kOnDemand
                                                  : kReady;
   if (is_library()) {
-    status.skipped_count = static_cast<uint32_t>(view_->CountSkipped());
-    status.problem = view_->index == nullptr ? view_->problem : "";
-    if (view_->index == nullptr) status.state = view_->has_failed ? kOnDemand : kPrefill;
+    status.skipped_count = static_cast<uint32_t>(view_->Count(FileState::kSkipped));
+    status.problem = view_->problem;
+    if (!MayPrefill(*view_))
+      status.state = view_->phase == LibraryView::Phase::kFailed ? kOnDemand : kPrefill;
   } else {
     status.is_pinned = texts_.front().is_pinned;
   }
@@ -154,6 +170,17 @@ void KeptPrompt::Report(double us_per_token, TimeUs now) {
   LogStatus(status, now);
   status_ = status;
   service_.SetPromptStatus(std::move(status));
+}
+
+void KeptPrompt::ReportTroubles() {
+  if (!is_library()) return;
+  const std::vector<std::string> earlier = std::exchange(status_.troubles, library_->Troubles());
+  if (status_.troubles == earlier) return;
+  for (const std::string& trouble : status_.troubles) {
+    if (std::ranges::count(earlier, trouble) == 0)
+      LogLine(fmt::format("warning: the library {} {}", status_.name, trouble));
+  }
+  service_.SetPromptStatus(status_);
 }
 
 void KeptPrompt::LogStatus(const PromptStatus& status, TimeUs now) {
@@ -168,7 +195,7 @@ void KeptPrompt::LogStatus(const PromptStatus& status, TimeUs now) {
   const auto is_unchecked = [](const KeptText& text) {
     return text.phase == KeptText::Phase::kUnchecked;
   };
-  if (view_->index == nullptr || std::ranges::any_of(texts_, is_unchecked)) return;
+  if (!MayPrefill(*view_) || std::ranges::any_of(texts_, is_unchecked)) return;
   // The time left is known after the first document.
   const bool learns_time = status_.seconds_left == 0 && status.seconds_left > 0;
   if (status.state == kPrefill && !learns_time && logged_at_ != 0 &&

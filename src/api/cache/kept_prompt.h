@@ -6,6 +6,7 @@
 #include <cstdint>
 #include <ctime>
 #include <list>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -57,6 +58,8 @@ class KeptPrompt {
   void MakeStart(KeptText& text) const;
   // Publishes and logs what has changed. `us_per_token` is the speed of prefill, or 0 if it is unknown.
   void Report(double us_per_token, TimeUs now);
+  // The same for a library's troubles alone. It is cheap enough to be called during a prefill.
+  void ReportTroubles();
 
   bool is_library() const { return library_ != nullptr; }
   std::list<KeptText>& texts() { return texts_; }
@@ -77,6 +80,8 @@ class KeptPrompt {
   std::shared_ptr<const LibraryView> view_;
   std::tm today_ = {};
   std::list<KeptText> texts_;
+  // The texts of documents that must not be prefilled now, but may prove to be unchanged.
+  std::map<std::shared_ptr<const Document>, std::list<KeptText>> paused_;
   ClearGeneration generation_;
   PromptStatus status_;  // As last published.
   TimeUs logged_at_ = 0;

@@ -1,13 +1,25 @@
 #include "api/cache/prompt_clear.h"
 
+#include <chrono>
 #include <future>
 #include <thread>
 #include <utility>
 
+#include "api/served_library.h"
 #include "door/clear_checks.h"
 #include "library/prompt_folder.h"
 
 namespace kvasir {
+namespace {
+
+// The reply then follows the listing. But a large or hanging folder must not keep a clear from erasing.
+void AwaitListing(const Library& library, Library::Ticket listing) {
+  const TimeUs deadline = SteadyClock().Now() + kMaxDropWaitUs / 2;
+  while (!library.HasListed(listing) && SteadyClock().Now() < deadline)
+    std::this_thread::sleep_for(std::chrono::milliseconds(5));
+}
+
+}  // namespace
 
 std::optional<std::string> ClearedPrompt(const ApiCall& call, const std::string& model) {
   ApiService& service = call.service;
@@ -23,9 +35,14 @@ std::optional<std::string> ClearedPrompt(const ApiCall& call, const std::string&
 void BeginClearOfPrompt(const ApiCall& call, const std::string& prompt, KvClearing* clearing) {
   clearing->order = KvClearOrder::OfPrompt(prompt);
   const PromptFolder folder(call.model->home_of_prompts, prompt);
+  // From here on, the library prefills nothing until it has listed its folder.
+  const std::shared_ptr<ServedLibrary> served = call.service.FindLibrary(prompt);
+  const std::shared_ptr<Library> library = served != nullptr ? served->library() : nullptr;
+  const Library::Ticket listing = library != nullptr ? library->Clear() : 0;
   // On a thread of its own, because the disk may hang.
   std::packaged_task<Status()> erase(
-      [folder, is_served = call.service.prompts().Find(prompt) != nullptr] {
+      [folder, library, listing, is_served = call.service.prompts().Find(prompt) != nullptr] {
+        if (library != nullptr) AwaitListing(*library, listing);
         const Status status = folder.Erase();
         if (is_served) folder.Create();
         return status;

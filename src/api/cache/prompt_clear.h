@@ -13,7 +13,8 @@ namespace kvasir {
 // The prompt that a clear's `model` names, also if only its stored data is left; else nullopt.
 std::optional<std::string> ClearedPrompt(const ApiCall& call, const std::string& model);
 
-// Sets the clearing's order, and begins to erase the prompt's converted texts.
+// Sets the clearing's order, has a library list its folder, and begins to erase its converted texts.
+// REQUIRES: the KV is cleared afterwards.
 void BeginClearOfPrompt(const ApiCall& call, const std::string& prompt, KvClearing* clearing);
 
 }  // namespace kvasir

@@ -74,6 +74,7 @@ TimeUs PromptKeeper::Turn() {
     audited_at_ = 0;
     Report();
   }
+  ReportTroubles();
   if (is_cleared) return kAfterClearUs;
   const bool has_awaited =
       std::exchange(awaits_stores_, uses_stores_ && !cache_.has_working_store());
@@ -228,7 +229,10 @@ void PromptKeeper::Work(const Entry& entry) {
   if (text.phase == Phase::kMissing || NeedsRepair(text)) {
     const TimeUs start = SteadyClock().Now();
     const bool is_computed = text.phase != Phase::kUnsaved;
-    const auto is_outdated = [&] { return entry.prompt->Outdates(text); };
+    const auto is_outdated = [&] {
+      ReportTroubles();  // A prefill may take minutes.
+      return entry.prompt->Outdates(text);
+    };
     const bool has_ended = cache_.Prefill(text.start, entry.prompt->generation(), is_outdated);
     if (has_ended && is_computed) {
       prefill_us_ += static_cast<double>(SteadyClock().Now() - start);
@@ -238,6 +242,10 @@ void PromptKeeper::Work(const Entry& entry) {
     Check({entry});
   }
   Report();
+}
+
+void PromptKeeper::ReportTroubles() {
+  for (KeptPrompt& prompt : prompts_) prompt.ReportTroubles();
 }
 
 void PromptKeeper::Report() {

@@ -50,6 +50,7 @@ class PromptKeeper {
   std::optional<Entry> ChooseWork();
   void EndRound(TimeUs now);
   void Work(const Entry& entry);
+  void ReportTroubles();
   void Report();
 
   const std::shared_ptr<const ServedModel> model_;

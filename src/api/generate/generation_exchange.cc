@@ -12,6 +12,7 @@
 #include "api/cache/unsaved_places.h"
 #include "api/generate/saved_time.h"
 #include "api/handlers.h"
+#include "api/prompt/document_choice.h"
 #include "base/counted.h"
 #include "base/unix_time.h"
 #include "request/reported_skip.h"
@@ -95,7 +96,9 @@ Generation BeginGeneration(const ApiCall& call, GenerationParameters parameters,
   generation.fingerprint = call.model->fingerprint;
   if (const Adapter* const adapter = generation.adapter.adapter)
     generation.fingerprint += "-" + ToHex(adapter->digest).substr(0, 8);
-  // The next server finds the text by this, if the file is edited before the answer fails over.
+  // The next server finds the texts by these, if a file is edited before the answer fails over.
+  if (call.documents != nullptr && call.documents->part.has_value())
+    generation.fingerprint += "-" + TagOfPart(*call.documents->part);
   if (call.named_prompt != nullptr) generation.fingerprint += "-" + call.named_prompt->Tag();
   generation.created = call.service.UnixTime();
   generation.random = call.service.NextRandom();

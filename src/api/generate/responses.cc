@@ -7,6 +7,7 @@
 #include "api/cache/old_responses.h"
 #include "api/dispatch.h"
 #include "api/handlers.h"
+#include "api/prompt/document_wait.h"
 #include "text/chat/members.h"
 
 namespace kvasir {
@@ -38,7 +39,7 @@ void WithHistory(const ApiCall& call, void (*handler)(const ApiCall&)) {
         next.renewed_at = loaded.renewed_at;
         if (const std::optional<ApiError> error = KeepPreviousModel(&next))
           return next.Fail(*error);
-        handler(next);
+        WithDocument(next, handler);
       });
 }
 

@@ -156,10 +156,13 @@ std::optional<ApiError> ReadBegunAnswer(ApiCall* call) {
   return std::nullopt;
 }
 
+bool FailsOver(const ApiCall& call) {
+  return call.begun != nullptr && call.is_from_router() &&
+         call.request().headers.Find(kRetryField) == nullptr;
+}
+
 NamedPrompts::Prompt PromptVersionFor(const ApiCall& call, const NamedPrompts::Prompt& prompt) {
-  const bool fails_over = call.begun != nullptr && call.is_from_router() &&
-                          call.request().headers.Find(kRetryField) == nullptr;
-  if (!fails_over) return prompt;
+  if (!FailsOver(call)) return prompt;
   std::optional<NamedPrompt> earlier = prompt->AsOfFingerprint(call.begun->fingerprint);
   return earlier.has_value() ? std::make_shared<const NamedPrompt>(*std::move(earlier)) : prompt;
 }

@@ -1,14 +1,9 @@
 #include "api/prompt/document_choice.h"
 
-#include <algorithm>
-#include <utility>
-#include <vector>
-
 #include "api/handlers.h"
 #include "api/handover/bookmarks.h"
 #include "api/prompt/named_start.h"
-#include "api/served_library.h"
-#include "text/chat/members.h"
+#include "library/library.h"
 
 namespace kvasir {
 namespace {
@@ -25,60 +20,53 @@ void DisarmSwitches(const ServedModel& model, std::string* text) {
   }
 }
 
-std::vector<std::string> QuestionsOf(const ChatInput& chat) {
-  std::vector<std::string> questions;
-  if (!chat.messages.is(jinja::Kind::kSequence)) return questions;
-  for (const jinja::Value& message : chat.messages.items()) {
-    if (StringMember(message, "role") == "user")
-      questions.emplace_back(StringMember(message, "content"));
-  }
-  return questions;
-}
+constexpr size_t kDocumentTagDigits = 16;
 
-// An answer that fails over keeps its document, even if this server has further ones by now.
-StatusOr<std::optional<ChosenPart>> ChoosePart(const ApiCall& call, const ChatInput& chat) {
-  const auto& [view, path] = *call.documents;
-  const std::vector<std::string> questions = QuestionsOf(chat);
-  StatusOr<std::optional<ChosenPart>> part = view->Choose(path, questions);
-  if (!part.ok() || call.begun == nullptr) return part;
-  const std::string begun(call.named_prompt->PathIn(call.begun->model_name).value_or(""));
-  const auto named = view->Within(begun);
-  const bool names_one = !named.empty() && named.front()->name == begun;
-  if (!names_one || (part->has_value() && (*part)->document->name == begun)) return part;
-  return view->Choose(begun, questions);
-}
-
-ApiError DocumentNotFound(const std::string& asked, std::string_view cause) {
-  ApiError error = ModelNotFound(Excerpt(asked));
-  error.message = fmt::format("There is no document '{}': {}", Excerpt(asked), cause);
-  return error;
+// Empty if the answer has no document. REQUIRES: call.begun.
+std::string NameOfBegunDocument(const ApiCall& call) {
+  return DocumentName(call.named_prompt->PathIn(call.begun->model_name).value_or(""));
 }
 
 }  // namespace
 
-std::optional<ApiError> FindNamedDocuments(const std::string& asked, ApiCall* call) {
-  const NamedPrompt& prompt = *call->named_prompt;
-  const NamedDocuments named = {call->service.FindLibrary(prompt.name)->view(),
-                                DocumentName(prompt.PathIn(asked).value_or(""))};
-  if (named.view->index == nullptr)
-    return LibraryIsUnread(prompt.name, named.view->problem, &call->exchange->reply_headers());
-  const auto documents = named.view->Within(named.path);
-  if (documents.empty() && !named.path.empty()) {
-    return DocumentNotFound(asked,
-                            fmt::format("GET /v1/documents?model={} lists them", prompt.name));
+void NameDocuments(const std::string& asked, ApiCall* call) {
+  call->documents = std::make_shared<const NamedDocuments>(
+      NamedDocuments{asked, DocumentName(call->named_prompt->PathIn(asked).value_or(""))});
+}
+
+std::optional<ChosenPart> PartOfBegunAnswer(const ApiCall& call, const Library& library) {
+  if (!FailsOver(call) || call.route.endpoint == ApiEndpoint::kDocuments) return std::nullopt;
+  for (const std::shared_ptr<const Document>& version :
+       library.VersionsOf(NameOfBegunDocument(call))) {
+    for (ChosenPart part = {version}; part.number < version->parts.size(); ++part.number) {
+      if (call.begun->fingerprint.find(fmt::format("-{}-", TagOfPart(part))) != std::string::npos)
+        return part;
+    }
   }
-  const bool names_one = !documents.empty() && documents.front()->name == named.path;
-  if (names_one && documents.front()->parts.empty() &&
-      call->route.endpoint != ApiEndpoint::kDocuments)
-    return DocumentNotFound(asked, "its file is skipped, because " + documents.front()->problem);
-  call->documents = std::make_shared<const NamedDocuments>(named);
   return std::nullopt;
 }
 
-std::optional<ApiError> ChooseDocument(const ApiCall& call, ChatPromptInput* input) {
-  const StatusOr<std::optional<ChosenPart>> chosen = ChoosePart(call, input->chat);
-  if (!chosen.ok()) return ErrorFromStatus(chosen.status());
-  const std::optional<ChosenPart>& part = *chosen;
+LibraryChoice ChooseForCall(const ApiCall& call, const LibraryView& view,
+                            std::span<const std::string> questions) {
+  LibraryChoice choice = view.Choose(call.documents->path, questions);
+  if (call.begun == nullptr) return choice;
+  const std::shared_ptr<const LibraryFile> begun = view.Find(NameOfBegunDocument(call));
+  if (begun == nullptr || begun == choice.file || !begun->wins_questions()) return choice;
+  return view.Choose(begun->file.name, questions);
+}
+
+std::string TagOfPart(const ChosenPart& part) {
+  return fmt::format("{}p{}", part.document->text_digest.substr(0, kDocumentTagDigits),
+                     part.number + 1);
+}
+
+std::string BatchTagsOf(const Document& document) {
+  return fmt::format("{} {}", ToHex(DigestOfText(document.name)).substr(0, kDocumentTagDigits),
+                     document.text_digest.substr(0, kDocumentTagDigits));
+}
+
+void SetDocumentText(const ApiCall& call, ChatPromptInput* input) {
+  const std::optional<ChosenPart>& part = call.documents->part;
   const std::string& instruction = call.named_prompt->text;
   input->named_text = std::make_shared<const std::string>(
       part.has_value()
@@ -87,7 +75,6 @@ std::optional<ApiError> ChooseDocument(const ApiCall& call, ChatPromptInput* inp
                 "{}\n\nNo document of the library matches the question. Say so, and do not guess.",
                 WithoutOuterSpace(instruction)));
   if (part.has_value()) input->document = part->document->name;
-  return std::nullopt;
 }
 
 std::string TextOfPart(const ServedModel& model, const std::string& instruction,

@@ -5,22 +5,42 @@
 
 #include <memory>
 #include <optional>
+#include <span>
 #include <string>
 
 #include "api/call.h"
-#include "library/library.h"
+#include "library/library_view.h"
 #include "protocol/chat_request.h"
 
 namespace kvasir {
 
+class Library;
+
 // The documents that a request names as its model.
 struct NamedDocuments {
-  std::shared_ptr<const LibraryView> view;  // It has an index.
-  std::string path;                         // As for LibraryView::Within.
+  std::string asked;  // That name.
+  std::string path;   // As for LibraryView::Within.
+  // WithDocument sets these two. An answer that fails over gets no view.
+  std::shared_ptr<const LibraryView> view = nullptr;
+  std::optional<ChosenPart> part = std::nullopt;  // nullopt: no document matches.
 };
 
-// Sets the `named_text` and `document` of `input`. REQUIRES: the call has documents.
-std::optional<ApiError> ChooseDocument(const ApiCall& call, ChatPromptInput* input);
+// The part with which an answer that fails over has begun, even if its file has changed since.
+// nullopt for any other call, and if this server does not know that text.
+std::optional<ChosenPart> PartOfBegunAnswer(const ApiCall& call, const Library& library);
+
+// LibraryView::Choose within the call's documents. An answer that has begun keeps its document, even
+// if this server has further ones by now.
+LibraryChoice ChooseForCall(const ApiCall& call, const LibraryView& view,
+                            std::span<const std::string> questions);
+
+// Sets the `named_text` and `document` of `input`. REQUIRES: the call has passed WithDocument.
+void SetDocumentText(const ApiCall& call, ChatPromptInput* input);
+
+// For an answer's fingerprint. It changes with the text. Thread: any.
+std::string TagOfPart(const ChosenPart& part);
+// The value of kDocumentField. Thread: any.
+std::string BatchTagsOf(const Document& document);
 
 // The system text for one part, after the library's instruction. Thread: any.
 std::string TextOfPart(const ServedModel& model, const std::string& instruction,

@@ -51,14 +51,13 @@ void RemoveRepeatedText(std::string_view named_text, ChatInput* chat) {
   chat->messages = jinja::Value::Sequence(std::move(messages));
 }
 
-std::optional<ApiError> PrependNamedText(const ApiCall& call, ChatPromptInput* input) {
+void PrependNamedText(const ApiCall& call, ChatPromptInput* input) {
   std::string date;
   if (call.documents == nullptr) {
     input->named_text = {call.named_prompt, &call.named_prompt->text};
-  } else if (auto error = ChooseDocument(call, input)) {
-    return error;
-  } else if (!input->date.has_value()) {
-    input->chat.date_text = DateTextOfLibraries(*call.model);
+  } else {
+    SetDocumentText(call, input);
+    if (!input->date.has_value()) input->chat.date_text = DateTextOfLibraries(*call.model);
   }
   if (!input->chat.date_text.empty()) {
     const std::tm& day = call.local_time;
@@ -66,7 +65,6 @@ std::optional<ApiError> PrependNamedText(const ApiCall& call, ChatPromptInput* i
         fmt::format("\n\nToday: {}-{:02}-{:02}", day.tm_year + 1900, day.tm_mon + 1, day.tm_mday);
   }
   PrependSystem(*input->named_text + date, &input->chat);
-  return std::nullopt;
 }
 
 // For a Jinja template without system messages, the text moves into the first question.
@@ -227,9 +225,7 @@ std::optional<ApiError> MakePrompt(const ApiCall& call, ChatPromptInput& input, 
   if (auto error = call.CheckBodyBytes(input.image_bytes)) return error;
   if (call.named_prompt != nullptr && !input.has_preset)
     RemoveRepeatedText(call.named_prompt->text, &input.chat);
-  if (call.named_prompt != nullptr && input.named_text == nullptr) {
-    if (auto error = PrependNamedText(call, &input)) return error;
-  }
+  if (call.named_prompt != nullptr && input.named_text == nullptr) PrependNamedText(call, &input);
   const ServedModel& model = *call.model;
   ImageReader::Options images;
   if (cache_salt.has_value() && !input.images.empty()) {

@@ -21,10 +21,15 @@ std::optional<ApiError> ReadPageSize(const std::string& text, size_t* size) {
   return BadField("limit", "'limit' must be a number from 1 to {}", kMaxPageDocuments);
 }
 
-Json DocumentJson(const std::string& id, const Document& document,
+Json DocumentJson(const std::string& id, const LibraryFile& file,
                   const ServedLibrary::States& states, bool with_text) {
   Json json = {{"id", id}, {"object", "document"}};
-  if (document.parts.empty()) {
+  if (file.state != FileState::kSkipped && !file.answers()) {
+    json["state"] = "reading";
+    return json;
+  }
+  const Document& document = *file.document;
+  if (file.state == FileState::kSkipped) {
     json["state"] = "skipped";
     json["problem"] = document.problem;
     return json;
@@ -40,6 +45,7 @@ Json DocumentJson(const std::string& id, const Document& document,
   }
   json["tokens"] = tokens;
   json["parts"] = document.parts.size();
+  if (!document.warning.empty()) json["warning"] = document.warning;
   if (with_text) json["text"] = text;
   return json;
 }
@@ -59,17 +65,18 @@ void HandleDocuments(const ApiCall& call) {
   const std::string& library = call.named_prompt->name;
   const std::shared_ptr<const ServedLibrary::States> states =
       call.service.FindLibrary(library)->states();
-  const auto& [view, path] = *call.documents;
+  const std::string& path = call.documents->path;
   Json list = {{"object", "list"}, {"data", Json::array()}, {"has_more", false}};
-  for (const std::shared_ptr<const Document>& document : view->Within(path)) {
-    const std::string id = fmt::format("{}/{}", library, document->name);
-    if (id <= after || FoldedName(document->name).find(search) == std::string::npos) continue;
+  for (const std::shared_ptr<const LibraryFile>& file : call.documents->view->Within(path)) {
+    if (file->state == FileState::kMissing) continue;
+    const std::string& name = file->file.name;
+    const std::string id = fmt::format("{}/{}", library, name);
+    if (id <= after || FoldedName(name).find(search) == std::string::npos) continue;
     if (list["data"].size() == limit) {
       list["has_more"] = true;
       break;
     }
-    list["data"].push_back(
-        DocumentJson(id, *document, *states, /*with_text=*/document->name == path));
+    list["data"].push_back(DocumentJson(id, *file, *states, /*with_text=*/name == path));
     list["last_id"] = id;
   }
   call.Reply(DumpJson(list));

@@ -4,7 +4,7 @@ import { $, button, make } from './elements.js';
 import { request } from './server.js';
 
 const [dialog, search, list, shown, note] = ['documents-dialog', 'documents-search', 'documents', 'document-text', 'documents-note'].map($);
-const STATES = { prefill: 'waits to be read', 'on demand': 'read on demand' };
+const STATES = { prefill: 'waits to be read', 'on demand': 'read on demand', reading: 'being converted' };
 
 let library;
 let choose;
@@ -30,14 +30,14 @@ async function showText(id) {
 
 const isSkipped = ({ state }) => state === 'skipped';
 
-function rowOf({ id, state, problem }) {
+function rowOf({ id, state, problem, warning }) {
   const name = id.slice(library.length + 1);
   if (state === 'skipped') return make('li', 'dim skipped', `${name}: skipped, because ${problem}`);
   const ask = button('Ask only this', () => {
     dialog.close();
     choose(id);
   });
-  return make('li', '', button(name, () => showText(id)), make('span', 'dim', STATES[state] ?? ''), ask);
+  return make('li', '', button(name, () => showText(id)), make('span', 'dim', [STATES[state], warning].filter(Boolean).join('; ')), ask);
 }
 
 async function showList() {

@@ -50,11 +50,13 @@ bool DiskSpace::Measure() {
   const bool known = ::statvfs(files_.directory().c_str(), &disk) == 0;
   const uint64_t free_bytes = known ? uint64_t{disk.f_bavail} * disk.f_frsize : 0;
   const uint64_t spare = std::min(kSpareBytes, uint64_t{disk.f_blocks} * disk.f_frsize / 10);
+  const uint64_t text_bytes =
+      max_bytes_ == 0 ? 0 : std::min(texts_.Bytes(), MaxTextBytes(max_bytes_));
   MutexLock lock(mutex_);
   const uint64_t all = free_bytes + index_.bytes();
   if (max_default_bytes_ == 0) max_default_bytes_ = MaxDefaultBytes(index_.bytes());
   limit_bytes_ = max_bytes_ == 0 ? std::min(all / 4, max_default_bytes_)
-                                 : std::min(max_bytes_, all - std::min(all, spare));
+                                 : std::min(max_bytes_ - text_bytes, all - std::min(all, spare));
   quota_.LiftIfDue(SteadyClock().Now());
   NoteFill();
   return free_bytes > spare;

@@ -1,7 +1,8 @@
 // DiskSpace: keeps the directory of a DiskStore within its size limit, by evicting blocks.
 //
 // The limit follows the disk's free space. It is *lowered* for a while when the file system's quota
-// refuses a write (quota_limit.h). Files that are being written count towards it.
+// refuses a write (quota_limit.h). Files that are being written count towards it, and the texts of
+// libraries count towards a configured one.
 //
 // To write a block, read lowering_count(), call Reserve, and write the file. If that fails, ask
 // YieldToQuota whether to write again. Call Release in any case.
@@ -17,6 +18,8 @@
 #include <vector>
 
 #include "base/mutex.h"
+#include "io/folder_size.h"
+#include "io/kept_files.h"
 #include "store/disk/disk_files.h"
 #include "store/disk/quota_limit.h"
 #include "store/disk/shared_index.h"
@@ -26,6 +29,9 @@ namespace kvasir {
 
 class DiskSpace {
  public:
+  // Libraries may fill this share of a configured limit with their texts.
+  static constexpr uint64_t MaxTextBytes(uint64_t max_bytes) { return max_bytes / 2; }
+
   // `max_bytes` is the configured limit. With 0, the limit is a quarter of the space that is free
   // or used by this cache. The references must outlive it.
   DiskSpace(uint64_t max_bytes, const DiskFiles& files, SharedIndex& index)
@@ -74,6 +80,7 @@ class DiskSpace {
   const uint64_t max_bytes_;
   const DiskFiles& files_;
   SharedIndex& index_;
+  FolderSize texts_{files_.directory() + "/" + kept_files::kPromptsFolder};
 
   Mutex lowering_mutex_;  // Held until the evicted files are gone. Taken before mutex_.
   std::atomic<uint64_t> lowering_count_{0};

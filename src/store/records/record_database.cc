@@ -101,15 +101,6 @@ bool IsQuotaOfFilesFull(const std::string& directory) {
 
 RecordDatabase::RecordDatabase(FolderDisk disk) : disk_(std::move(disk)) {}
 
-int64_t RecordDatabase::Row::Number(int column) const {
-  return sqlite3_column_int64(statement, column);
-}
-
-std::string RecordDatabase::Row::Bytes(int column) const {
-  const auto* const data = static_cast<const char*>(sqlite3_column_blob(statement, column));
-  return {data, data + sqlite3_column_bytes(statement, column)};
-}
-
 void RecordDatabase::FillReserve() {
   if (!directory_.empty() && !disk_.IsUnmounted()) reserve_.Fill(directory_);
 }
@@ -174,7 +165,7 @@ Status RecordDatabase::Open() {
 }
 
 void RecordDatabase::Close() {
-  for (const auto& [sql, statement] : std::exchange(statements_, {})) sqlite3_finalize(statement);
+  statements_.Clear();
   sqlite3_close(std::exchange(database_, nullptr));
 }
 
@@ -243,33 +234,6 @@ Status RecordDatabase::Shred(std::string_view name) {
     KV_RETURN_IF_ERROR(Transact(Purpose::kErase, overwrite));
   }
   return OkStatus();
-}
-
-StatusOr<int64_t> RecordDatabase::Run(std::string_view sql, Values values, const OnRow& on_row) {
-  sqlite3_stmt*& statement = statements_[sql.data()];
-  if (statement == nullptr &&
-      sqlite3_prepare_v2(database_, sql.data(), static_cast<int>(sql.size()), &statement,
-                         nullptr) != SQLITE_OK) {
-    return LastError();
-  }
-  int index = 0;
-  for (const auto& value : values) {
-    if (const auto* const bytes = std::get_if<std::string_view>(&value)) {
-      sqlite3_bind_blob64(statement, ++index, bytes->data(), bytes->size(), SQLITE_STATIC);
-    } else {
-      sqlite3_bind_int64(statement, ++index, std::get<int64_t>(value));
-    }
-  }
-  StatusOr<int64_t> result = 0;
-  errno = 0;
-  int step = sqlite3_step(statement);
-  for (; step == SQLITE_ROW; step = sqlite3_step(statement)) {
-    result = sqlite3_column_int64(statement, 0);
-    if (on_row != nullptr) on_row({statement});
-  }
-  if (step != SQLITE_DONE) result = LastError();
-  sqlite3_reset(statement);
-  return result;
 }
 
 Status RecordDatabase::LastError() {

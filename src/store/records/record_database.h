@@ -9,18 +9,13 @@
 
 #include <cstdint>
 #include <functional>
-#include <initializer_list>
-#include <map>
 #include <string>
 #include <string_view>
-#include <variant>
 
 #include "base/status.h"
 #include "io/disk_reserve.h"
 #include "io/folder_disk.h"
-
-struct sqlite3;
-struct sqlite3_stmt;
+#include "store/sqlite_statements.h"
 
 namespace kvasir {
 
@@ -29,16 +24,9 @@ class RecordDatabase {
   // What a transaction does.
   // On a full disk, storing may use half of the reserve, and erasing all of it.
   enum class Purpose : uint8_t { kRead, kStore, kErase };
-  // The values of a statement's `?` parameters, in order. Strings are bound as blobs.
-  using Values = std::initializer_list<std::variant<int64_t, std::string_view>>;
-  // A row of a result, valid only during the call of OnRow. Columns count from 0.
-  struct Row {
-    int64_t Number(int column) const;
-    std::string Bytes(int column) const;
-
-    sqlite3_stmt* statement;
-  };
-  using OnRow = std::function<void(const Row&)>;
+  using Values = SqliteStatements::Values;
+  using Row = SqliteStatements::Row;
+  using OnRow = SqliteStatements::OnRow;
   // The code of an error that a full disk, or the file system's quota, has caused.
   static constexpr StatusCode kDiskIsFull = StatusCode::kUnavailable;
 
@@ -49,9 +37,10 @@ class RecordDatabase {
   // Runs `work` in a transaction, which is rolled back if `work` fails. If the disk is full, it
   // frees space and runs `work` again. With kRead, it succeeds without `work` while IsUnused().
   Status Transact(Purpose purpose, const std::function<Status()>& work);
-  // Runs one statement, and returns the first column of its last row, or 0 if it has no rows.
-  // REQUIRES: within Transact; `sql` is a constant, because statements are cached by its address.
-  StatusOr<int64_t> Run(std::string_view sql, Values values = {}, const OnRow& on_row = nullptr);
+  // As SqliteStatements::Run. REQUIRES: within Transact.
+  StatusOr<int64_t> Run(std::string_view sql, Values values = {}, const OnRow& on_row = nullptr) {
+    return statements_.Run(database_, sql, values, on_row);
+  }
   // As Run, without the result.
   Status Do(std::string_view sql, Values values = {}, const OnRow& on_row = nullptr) {
     return Run(sql, values, on_row).status();
@@ -87,7 +76,7 @@ class RecordDatabase {
   sqlite3* database_ = nullptr;
   bool keeps_conversations_ = false;
   bool met_quota_ = false;  // The file system's quota has refused a write of this transaction.
-  std::map<const char*, sqlite3_stmt*> statements_;
+  SqliteStatements statements_{[this] { return LastError(); }};
   std::string read_problem_;
   std::string write_problem_;
 };

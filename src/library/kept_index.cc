@@ -1,0 +1,62 @@
+#include "library/kept_index.h"
+
+#include <algorithm>
+#include <optional>
+#include <utility>
+
+namespace kvasir {
+
+KeptIndex::KeptIndex(PromptFolder folder, const std::string& edition)
+    : folder_(std::move(folder)), name_of_cuts_(folder_.NameOfText("cuts", edition)) {}
+
+KnownCuts KeptIndex::FindCuts() const {
+  return KnownCuts(folder_.Find(name_of_cuts_).value_or(""));
+}
+
+std::string KeptIndex::NameOfCopy() const {
+  std::string contents = name_of_cuts_;
+  for (const std::shared_ptr<const Document>& document : documents_)
+    contents += document->name + '\0' + document->text_digest + '\0';
+  return folder_.NameOfText("passages", contents);
+}
+
+Status KeptIndex::Update(Documents documents, const std::atomic<bool>& stops, TimeUs now) {
+  if (index_ != nullptr && documents == documents_) return OkStatus();
+  documents_ = std::move(documents);
+  if (index_ == nullptr) {
+    const std::string name = NameOfCopy();
+    const std::optional<std::string> copy = folder_.Find(name);
+    KV_ASSIGN_OR_RETURN(
+        index_, copy.has_value() ? DocumentIndex::Open(*copy, documents_) : DocumentIndex::Open());
+    if (copy.has_value()) {
+      saved_name_ = name;
+      was_ever_saved_ = true;
+      return OkStatus();
+    }
+  }
+  folder_.EraseText(std::exchange(saved_name_, ""));
+  changed_at_ = now;
+  const Status status = index_->Update(documents_, stops);
+  if (!status.ok()) index_ = nullptr;
+  return status;
+}
+
+bool KeptIndex::IsSaveDue(TimeUs now, uint64_t text_bytes) const {
+  // Ten minutes for 100 MB. Saving then takes well below a hundredth of the time.
+  constexpr TimeUs kQuietUsPerByte = 6, kMinQuietUs = 1'000'000;
+  const TimeUs quiet_us = std::max(kMinQuietUs, kQuietUsPerByte * static_cast<TimeUs>(text_bytes));
+  return is_unsaved() && (!was_ever_saved_ || now >= changed_at_ + quiet_us);
+}
+
+// A copy that cannot be written only costs time at the next start, so it is not tried again.
+void KeptIndex::Save() {
+  if (!is_unsaved()) return;
+  saved_name_ = NameOfCopy();
+  was_ever_saved_ = true;
+  if (!folder_.keeps_texts()) return;
+  folder_.Keep(name_of_cuts_, KnownCuts::Write(documents_));
+  if (const StatusOr<std::string> bytes = index_->Save(); bytes.ok())
+    folder_.Keep(saved_name_, *bytes);
+}
+
+}  // namespace kvasir
