@@ -155,15 +155,4 @@ DocumentText DocumentReader::Convert(std::string_view name, std::string_view byt
   return document;
 }
 
-StatusOr<std::string> ReadDocumentText(const DocumentFile& file, const std::atomic<bool>& stops,
-                                       const PromptFolder& converted, std::string* converted_name) {
-  KV_ASSIGN_OR_RETURN(const std::string bytes, ReadDocumentFile(file));
-  const DocumentReader reader(converted);
-  DocumentText text = reader.Find(file.name, bytes);
-  if (text.needs_conversion) text = reader.Convert(file.name, bytes, stops);
-  *converted_name = text.kept_name;
-  KV_RETURN_IF_ERROR(text.status);
-  return std::move(text.text);
-}
-
 }  // namespace kvasir

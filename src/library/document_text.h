@@ -11,7 +11,6 @@
 
 #include "base/status.h"
 #include "library/convert/converters.h"
-#include "library/document_files.h"
 #include "library/prompt_folder.h"
 
 namespace kvasir {
@@ -51,10 +50,6 @@ class DocumentReader {
   const PromptFolder& kept_;
   const Converters converters_;
 };
-
-// Reads the file, and finds or converts its text. REQUIRES: `file` has no problem.
-StatusOr<std::string> ReadDocumentText(const DocumentFile& file, const std::atomic<bool>& stops,
-                                       const PromptFolder& converted, std::string* converted_name);
 
 }  // namespace kvasir
 

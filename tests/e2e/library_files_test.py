@@ -28,10 +28,13 @@ def text_of(door, name, who=""):
 
 
 def settled(door, count, who=""):
-    return wait_until(lambda: len(found := states(door, who)) == count and found, f"{count} files")
+    return wait_until(lambda: len(found := states(door, who)) == count and "reading" not in found.values() and found, f"{count} files")
 
 
 class LibraryFilesTest(LibraryCase):
+    def install_pandoc(self, script):
+        os.chmod(self.write("pandoc", "#!/bin/sh", '[ "$1" != --version ] || exec echo pandoc 3.12', script), 0o755)
+
     def test_each_kind_gives_its_text_and_other_files_are_listed_with_their_cause(self):
         wanted = {"a.PDF": "Quinces are hard", "-rf #1?.txt": "Grüße", "café.md": "A ![plum]() picture", "page.htm": "Zażółć"}
         self.put("a.PDF", pdf_of("Quinces are hard"))
@@ -41,10 +44,10 @@ class LibraryFilesTest(LibraryCase):
         self.put("page.htm", f'<meta charset="iso-8859-2"><p>Zażółć</p><iframe src="file://{secret}"></iframe>'.encode("iso-8859-2"))
         for kind in ("docx", "odt", "epub"):
             subprocess.run(["pandoc", "-o", self.root / f"b.{kind}", "--quiet"], input=f"Größe *{kind}*".encode(), check=True)
-            wanted[f"b.{kind}"] = f"Größe {kind}"
+            wanted[f"b.{kind}"] = f"Größe *{kind}*"
         self.put("wrong.html", '<meta charset="utf-16"><p>Sloes</p> ')
         wanted["wrong.html"] = "Sloes"
-        skipped = {"scan.pdf": "OCR", "cut.docx": "pandoc cannot read it", "old.txt": "UTF-8", "photo.jpg": "kind is unknown", "out.txt": "leads out",
+        skipped = {"scan.pdf": "OCR", "cut.docx": "damaged", "old.txt": "UTF-8", "photo.jpg": "kind is unknown", "out.txt": "leads out",
                    "pipe.txt": "no regular file"}
         for name, content in (("scan.pdf", pdf_of("")), ("cut.docx", "PK"), ("old.txt", b"Gr\xfc\xdfe"), ("photo.jpg", "x"), (".hidden.txt", "x"), ("~$b.docx", "x"),
                               ("$Recycle.Bin/$R1.txt", "x")):
@@ -53,8 +56,8 @@ class LibraryFilesTest(LibraryCase):
         os.mkfifo(self.root / "pipe.txt")
         server = self.server(*self.library(), "--api-key-file", self.write_keys("papers/keys.txt", ANN))
         found = settled(server, len(DOCUMENTS) + len(wanted) + len(skipped), ANN)
-        # An EPUB begins with its date.
-        self.assertEqual({name: re.sub(r"^[-\d]+T[:\d]+Z\s+", "", text_of(server, name, ANN)) for name in wanted}, wanted)
+        # An EPUB begins with its metadata.
+        self.assertEqual({name: re.sub(r"(?s)^---\n.*?\n---\s+", "", text_of(server, name, ANN)) for name in wanted}, wanted)
         for name, cause in skipped.items():
             self.assertIn(cause, found[name])
             self.assertEqual(status_of(server, ANN, model=f"kb/{name}"), 404)
@@ -65,7 +68,7 @@ class LibraryFilesTest(LibraryCase):
         subprocess.run(["pandoc", "--from=html", "-o", self.root / "b.docx"], input=page.encode(), check=True)
         server = self.server(*self.library())
         settled(server, 4)
-        self.assertRegex(text_of(server, "b.docx"), "(?s)^Budget of Berlin.*1001 euros.*1012 euros")
+        self.assertRegex(text_of(server, "b.docx"), "(?s)^---\ntitle: Budget of Berlin.*1001 euros.*1012 euros")
 
     def test_another_groups_library_within_the_folder_stops_the_start(self):
         options = (*self.keys, *self.library("[prompt hr]", "folder = papers/hr/", "cache = rivals"))
@@ -81,12 +84,12 @@ class LibraryFilesTest(LibraryCase):
 
     def test_while_files_are_converted_a_deleted_one_stops_answering(self):
         begun = pathlib.Path(self.folder, "begun")
-        os.chmod(self.write("pdftotext", "#!/bin/sh", f"touch {begun}; sleep 0.5; cat"), 0o755)
+        self.install_pandoc(f"touch {begun}; sleep 0.5; cat")
         server = self.server(*self.library(), env={"PATH": self.folder})
         settled(server, 3)
         batch = pathlib.Path(self.folder, "batch")
         batch.mkdir()
-        for name in (f"{number}.pdf" for number in range(1000)):
+        for name in (f"{number}.html" for number in range(1000)):
             (batch / name).write_text(name)
         batch.rename(self.root / "batch")
         wait_until(begun.exists, "the first conversion")
@@ -125,14 +128,14 @@ class LibraryFilesTest(LibraryCase):
         (self.root / "medlars.pdf").unlink()
         self.put("later.pdf", pdf_of("Later"))
         server = self.server(*self.library(), *options, disk="kv", env={"PATH": self.folder})
-        self.assertIn("install the package poppler-utils", settled(server, 5)["later.pdf"])
+        self.assertIn("install the package mupdf-tools", settled(server, 5)["later.pdf"])
         self.assertEqual((text_of(server, "quinces.pdf"), len(kept())), ("Of quinces", 3))
         self.assertEqual(server.post("/v1/kv/clear", {"model": "kb"})["not_reached"], [])
         self.assertEqual(kept(), [])
 
     def test_a_converter_that_hangs_delays_neither_the_model_nor_a_stop(self):
-        self.put("slow.pdf", "x")
-        os.chmod(self.write("pdftotext", "#!/bin/sh", f"exec {shutil.which('sleep')} 1000"), 0o755)
+        self.put("slow.html", "x")
+        self.install_pandoc(f"exec {shutil.which('sleep')} 1000")
         server = self.server(*self.library(), env={"PATH": self.folder})
         self.assertIn("has read 3 of 4 files", server.request("POST", "/v1/chat/completions", {"model": "kb", "messages": user("?")})[2]["error"]["message"])
         self.assertEqual(status_of(server, "", model="dense"), 200)

@@ -41,19 +41,33 @@ std::string WithoutEscapes(std::string_view markdown) {
 }
 
 // pandoc writes a paragraph's "2." as "2\.", and "(a)" as "\(a\)", so that they begin no list.
-std::string WithPlainLabels(std::string_view markdown) {
+std::string WithPlainLabel(std::string_view line) {
+  const std::string_view word = line.substr(0, line.find(' '));
+  const size_t end = std::min(
+      word.find_first_not_of(kAlphanumerics, word.starts_with("\\(") ? 2 : 0), word.size());
+  const bool is_label = end > 0 && (word.substr(end) == "\\." || word.substr(end) == "\\)");
+  return is_label ? WithoutEscapes(word).append(line.substr(word.size())) : std::string(line);
+}
+
+// Whether the line has only an anchor, the edge of a section or the widths of columns.
+bool IsLayoutLine(std::string_view line) {
+  constexpr std::string_view kStarts[] = {"<col", "</colgroup", "<section", "</section",
+                                          "<span id="};
+  const auto begins_line = [line](std::string_view start) { return line.starts_with(start); };
+  if (std::ranges::none_of(kStarts, begins_line)) return false;
+  const std::string_view rest = line.substr(line.find('>') + 1);
+  return rest.empty() || rest == "</span>";
+}
+
+std::string TidyMarkdown(std::string_view markdown) {
   std::string text;
-  for (std::string_view line : SplitList(markdown, '\n')) {
-    const std::string_view word = line.substr(0, line.find(' '));
-    const size_t end = word.find_first_not_of(kAlphanumerics, word.starts_with("\\(") ? 2 : 0);
-    if (end != std::string_view::npos && end > 0 &&
-        (word.substr(end) == "\\." || word.substr(end) == "\\)")) {
-      text += WithoutEscapes(word);
-      line.remove_prefix(word.size());
-    }
-    text.append(line).push_back('\n');
+  bool is_code = false;
+  for (const std::string_view line : SplitList(TrimRight(markdown), '\n')) {
+    if (line.starts_with("```")) is_code = !is_code;
+    const bool is_second_gap = line.empty() && (text.empty() || text.ends_with("\n\n"));
+    if (!is_code && (is_second_gap || IsLayoutLine(line))) continue;
+    text.append(is_code ? std::string(line) : WithPlainLabel(line)).push_back('\n');
   }
-  text.pop_back();
   return text;
 }
 
@@ -63,7 +77,7 @@ StatusOr<Converted> MarkdownOf(std::string_view bytes, std::string_view format,
                                const ProgramRelease& pandoc, const std::atomic<bool>& stops) {
   KV_ASSIGN_OR_RETURN(Converted converted,
                       RunPandoc(bytes, format, /*has_title=*/true, pandoc, stops));
-  converted.text = WithPlainLabels(converted.text);
+  converted.text = TidyMarkdown(converted.text);
   return converted;
 }
 

@@ -1,6 +1,7 @@
 #include "library/convert/odt_file.h"
 
 #include <algorithm>
+#include <map>
 #include <memory>
 #include <pugixml.hpp>
 #include <set>
@@ -48,31 +49,31 @@ std::string_view WhatOldPandocMisreads(pugi::xml_node body) {
 
 struct OdtStyles {
   std::set<std::string> hidden;
-  // The list styles and their levels that show only their own number, in digits.
-  std::set<std::pair<std::string, int>> plain_levels;
+  std::map<std::string, std::set<int>> plain_levels;  // By list style.
 };
 
+// Whether a level of a list style shows only its own number, in digits.
+bool IsPlainLevel(pugi::xml_node level) {
+  return std::string_view(level.name()) == "text:list-level-style-number" &&
+         std::string_view(level.attribute("style:num-format").value()) == "1" &&
+         std::string_view(level.attribute("style:num-prefix").value()).empty() &&
+         level.attribute("text:display-levels").as_int(1) == 1;
+}
+
 void AddOdtStyles(pugi::xml_node root, OdtStyles* styles) {
-  for (const pugi::xml_node element : ElementsBelow(root)) {
-    const std::string_view name = element.name();
-    const auto value = [&element](const char* attribute) {
-      return std::string_view(element.attribute(attribute).value());
-    };
-    const bool is_plain_number = name == "text:list-level-style-number" &&
-                                 value("style:num-format") == "1" &&
-                                 value("style:num-prefix").empty() &&
-                                 element.attribute("text:display-levels").as_int(1) == 1;
-    const bool hides = name == "style:text-properties" && value("text:display") == "none";
-    const bool inherits_hiding =
-        name == "style:style" &&
-        styles->hidden.contains(std::string(value("style:parent-style-name")));
-    if (inherits_hiding) styles->hidden.emplace(value("style:name"));
-    if (hides) styles->hidden.emplace(element.parent().attribute("style:name").value());
-    if (is_plain_number)
-      styles->plain_levels.emplace(element.parent().attribute("style:name").value(),
-                                   element.attribute("text:level").as_int());
+  for (const pugi::xml_node style : root.children()) {
+    const std::string name = style.attribute("style:name").value();
+    if (name.empty()) continue;
+    const std::string_view display =
+        style.child("style:text-properties").attribute("text:display").value();
+    const bool has_hidden_base =
+        styles->hidden.contains(style.attribute("style:parent-style-name").value());
+    if (display == "none" || (display.empty() && has_hidden_base)) styles->hidden.insert(name);
+    for (const pugi::xml_node level : style.children()) {
+      if (IsPlainLevel(level))
+        styles->plain_levels[name].insert(level.attribute("text:level").as_int());
+    }
   }
-  styles->hidden.erase("");
 }
 
 // pandoc counts a list's items from its start, whatever came before. So does a reader of such a list.
@@ -125,8 +126,9 @@ void ChooseListStyle(pugi::xml_node list, const OdtStyles& styles, OdtPlace* pla
   const std::string_view own_style = list.attribute("text:style-name").value();
   if (!own_style.empty()) place->list_style = own_style.substr(0, kMaxStyleBytes);
   ++place->list_level;
-  const bool keeps_numbers =
-      styles.plain_levels.contains({place->list_style, place->list_level}) && CountsPlainly(list);
+  const auto levels = styles.plain_levels.find(place->list_style);
+  const bool keeps_numbers = levels != styles.plain_levels.end() &&
+                             levels->second.contains(place->list_level) && CountsPlainly(list);
   list.remove_attribute("text:style-name");
   list.append_attribute("text:style-name") =
       keeps_numbers ? place->list_style.c_str() : kBulletStyle;

@@ -3,18 +3,22 @@
 #include <zip.h>
 
 #include <algorithm>
+#include <cstring>
 #include <pugixml.hpp>
 #include <sstream>
 #include <utility>
 
 #include "base/byte_size.h"
+#include "text/utf8.h"
 
 namespace kvasir {
 namespace {
 
 // pandoc could not read more within its memory.
 constexpr size_t kMaxXmlBytes = size_t{64} << 20, kMaxXmlTags = 4'000'000;
+// Names and attributes are looked up again for each child, so these bound the time of a pass.
 constexpr int kMaxXmlDepth = 256;
+constexpr size_t kMaxXmlNameBytes = 256, kMaxXmlValueBytes = 4096;
 
 // By the end of the namespace's name.
 constexpr std::pair<std::string_view, std::string_view> kUsualPrefixes[] = {
@@ -28,16 +32,27 @@ constexpr std::pair<std::string_view, std::string_view> kUsualPrefixes[] = {
     {":xmlns:table:1.0", "table:"},
     {":xmlns:text:1.0", "text:"}};
 
-// Stops at an element that lies too deep.
+// Stops at an element that lies too deep, or has too long a name.
 class ElementCollector : public pugi::xml_tree_walker {
  public:
   bool for_each(pugi::xml_node& node) override {
     if (node.type() == pugi::node_element) elements.push_back(node);
-    return depth() < kMaxXmlDepth;
+    return depth() < kMaxXmlDepth && std::strlen(node.name()) <= kMaxXmlNameBytes;
   }
 
   std::vector<pugi::xml_node> elements;
 };
+
+// Only the data of drawings is so long.
+void CutLongValues(const std::vector<pugi::xml_node>& elements) {
+  for (const pugi::xml_node element : elements) {
+    for (pugi::xml_attribute attribute : element.attributes()) {
+      const std::string_view value = attribute.value();
+      if (value.size() > kMaxXmlValueBytes)
+        attribute = RepairUtf8(value.substr(0, kMaxXmlValueBytes)).c_str();
+    }
+  }
+}
 
 // pugixml knows no namespaces. `elements` begins with the root.
 void UseUsualPrefixes(const std::vector<pugi::xml_node>& elements) {
@@ -149,7 +164,9 @@ StatusOr<pugi::xml_node> OfficeArchive::Part(const std::string& name) {
   }
   ElementCollector collector;
   if (!document->traverse(collector))
-    return InvalidArgument("its part {} has more than {} levels", name, kMaxXmlDepth);
+    return InvalidArgument("its part {} has more than {} levels, or too long a name", name,
+                           kMaxXmlDepth);
+  CutLongValues(collector.elements);
   UseUsualPrefixes(collector.elements);
   return (parts_[name] = std::move(document))->document_element();
 }

@@ -64,7 +64,10 @@ void RemoveWrappers(pugi::xml_node parent) {
   }
 }
 
-constexpr int kMaxColumns = 63;  // As in Word.
+constexpr int kMaxColumns = 63;    // As in Word.
+constexpr int kColumnWidth = 100;  // Any will do, but pandoc divides by their sum.
+// Of all tables together. A few bytes can ask for many columns.
+constexpr int kMaxAllColumns = 1'000'000;
 
 void MakeGap(pugi::xml_node cell, int column_count) {
   cell.append_child("w:tcPr").append_child("w:gridSpan").append_attribute("w:val") = column_count;
@@ -79,7 +82,8 @@ int ColumnCountOf(pugi::xml_node row) {
 }
 
 // Releases of pandoc shift the cells of a late row, and drop those beyond the grid or the first row.
-void CompleteGrid(pugi::xml_node table) {
+// Subtracts its columns from `columns_left`, and adds nothing if too few are left.
+void CompleteGrid(pugi::xml_node table, int* columns_left) {
   int column_count = 0;
   bool has_merged_rows = false;
   for (pugi::xml_node row : table.children("w:tr")) {
@@ -92,6 +96,8 @@ void CompleteGrid(pugi::xml_node table) {
     for (const pugi::xml_node cell : row.children("w:tc"))
       has_merged_rows |= !cell.child("w:tcPr").child("w:vMerge").empty();
   }
+  *columns_left -= column_count;
+  if (*columns_left < 0) return;
   for (pugi::xml_node row : table.children("w:tr")) {
     const int lacking_count = column_count - ColumnCountOf(row);
     if (lacking_count > 0) MakeGap(row.append_child("w:tc"), lacking_count);
@@ -99,7 +105,7 @@ void CompleteGrid(pugi::xml_node table) {
   table.remove_child("w:tblGrid");
   pugi::xml_node grid = table.prepend_child("w:tblGrid");
   for (int column = 0; column < column_count; ++column)
-    grid.append_child("w:gridCol").append_attribute("w:w") = 0;
+    grid.append_child("w:gridCol").append_attribute("w:w") = kColumnWidth;
   // pandoc ends a merged cell at the end of the header, and then shifts the cells beside its rest.
   if (!has_merged_rows) return;
   table.child("w:tblPr").remove_child("w:tblLook");
@@ -117,6 +123,8 @@ class WordPass {
     Story story = {.number = story_count_++};
     VisitBlocks(root, styles_.document_default(), &story);
   }
+
+  bool has_too_many_columns() const { return columns_left_ < 0; }
 
   std::vector<std::string> Omissions() const {
     std::vector<std::string> omissions;
@@ -142,7 +150,7 @@ class WordPass {
       if (name == "w:p") {
         VisitParagraph(block, around, story);
       } else if (name == "w:tbl") {
-        CompleteGrid(block);
+        CompleteGrid(block, &columns_left_);
         const WordFormat own = styles_.Named(WordValue(block.child("w:tblPr"), "w:tblStyle"));
         VisitBlocks(block, own.Over(around), story);
       } else {
@@ -215,6 +223,7 @@ class WordPass {
   const WordStyles styles_;
   WordNumbering numbering_;
   int story_count_ = 0;
+  int columns_left_ = kMaxAllColumns;
   bool has_embedded_document_ = false;
 };
 
@@ -256,6 +265,8 @@ StatusOr<Converted> PlainWordFile(std::string_view docx) {
   for (const pugi::xml_node part : {body, styles, lists, footnotes, endnotes}) RemoveWrappers(part);
   WordPass pass(styles, lists);
   for (const pugi::xml_node story : {body, footnotes, endnotes}) pass.VisitStory(story);
+  if (pass.has_too_many_columns())
+    return InvalidArgument("its tables have more than {} columns; divide it", kMaxAllColumns);
   for (const pugi::xml_node style : styles.children("w:style"))
     style.child("w:pPr").remove_child("w:numPr");
   KV_ASSIGN_OR_RETURN(std::string plain, archive->Save());

@@ -40,7 +40,8 @@ std::string ShortValue(std::string_view value) {
 }  // namespace
 
 WordNumbering::Level WordNumbering::LevelFrom(pugi::xml_node level, int number) {
-  return {.pattern = ShortValue(WordValue(level, "w:lvlText")),
+  const bool is_hidden = WordSwitch(level.child("w:rPr"), "w:vanish").value_or(false);
+  return {.pattern = is_hidden ? "" : ShortValue(WordValue(level, "w:lvlText")),
           .format = ShortValue(WordValue(level, "w:numFmt")),
           .font = ShortValue(level.child("w:rPr").child("w:rFonts").attribute("w:ascii").value()),
           .style = std::string(WordValue(level, "w:pStyle")),
