@@ -1,6 +1,8 @@
 #include "library/conversion.h"
 
 #include <atomic>
+#include <chrono>
+#include <thread>
 #include <utility>
 
 namespace kvasir {
@@ -24,7 +26,12 @@ Conversion::Conversion(std::shared_ptr<const DocumentMaker> maker,
 }
 
 Conversion::~Conversion() {
+  constexpr TimeUs kEndingUs = 500'000;
   run_->stops.store(true);
+  // At a stop, the process must not end before its converter and that one's files are gone.
+  const TimeUs deadline = SteadyClock().Now() + kEndingUs;
+  while (!has_ended() && SteadyClock().Now() < deadline)
+    std::this_thread::sleep_for(std::chrono::milliseconds(1));
   if (!has_ended()) thread_.Detach();
 }
 

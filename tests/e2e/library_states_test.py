@@ -8,7 +8,7 @@ import re
 import shutil
 import unittest
 
-from cli_harness import BINARY, ROOT, clean_environment, wait_until
+from cli_harness import BINARY, ROOT, clean_environment, kvasir, wait_until
 from server_harness import Stream
 from support.groups import ANN, RIVAL, ask
 from support.launcher import Service
@@ -63,7 +63,7 @@ class ChangesTest(StatesCase):
         wait_for_library(server)
         for count in range(1, 4):
             outside.write_text(content := "Holidays: " + "many " * count + "days.")
-            self.assertIn(content, answer(server, "Holidays or salaries, days?"))
+            self.assertIn(content, answer(server, "Holidays?"))
         outside.write_text("Holidays are over.")
         self.assertEqual(wait_until(lambda: documents(server, model="kb/hr/leave.txt").get("data"), "the text")[0]["text"], "Holidays are over.")
         os.utime(self.root / "hr/pay.md")
@@ -116,7 +116,9 @@ class ChangesTest(StatesCase):
         results = [json.loads(line)["response"]["body"]["model"] for line in (self.work / "out.jsonl").read_text().splitlines()]
         self.assertEqual(results, ["kb/boiler.html", "kb/hr/pay.md", "kb/boiler.html"])
         self.put("hr/pay.md", "Salaries have risen again.")
-        self.fails(*job("Boiler?", "Salaries?", "The boiler?", "Salaries?"), says="a document of the library has changed")
+        result = kvasir(*job("Boiler?", "Salaries?", "The boiler?", "Salaries?"))
+        self.assertEqual((result.returncode, len((self.work / "out.jsonl").read_text().splitlines())), (2, 3))
+        self.assertIn("a document of the library has changed", result.stderr.decode())
 
     def test_a_stream_fails_over_with_the_text_that_it_began_with(self):
         servers = [self.server(*self.library(), context=60000) for _ in range(2)]
