@@ -19,7 +19,7 @@ Conversion::Conversion(std::shared_ptr<const DocumentMaker> maker,
     : begun_at_(now), run_(std::make_shared<Run>()) {
   thread_.Post([run = run_, maker = std::move(maker), file = std::move(file), hash_of_bytes] {
     const StatusOr<std::string> bytes = ReadDocumentFile(file->file);
-    if (bytes.ok() && HashOfBytes(*bytes) == hash_of_bytes)
+    if (bytes.ok() && HashOfFile(*bytes) == hash_of_bytes)
       run->result = maker->Convert(file->file.name, *bytes, file->document, run->stops);
     run->has_ended.store(true);
   });

@@ -1,6 +1,6 @@
 // Conversion: one run of a file's converter, on a thread of its own.
 //
-// Its destructor ends the converter, and does not wait, because the file's disk may hang.
+// Its destructor ends the converter. It waits only for a moment, because the file's disk may hang.
 // Thread: any one.
 #ifndef KVASIR_LIBRARY_CONVERSION_H_
 #define KVASIR_LIBRARY_CONVERSION_H_

@@ -20,7 +20,7 @@
 namespace kvasir {
 
 // Tells whether a file has other bytes than before. It is kept only in memory.
-inline size_t HashOfBytes(std::string_view bytes) { return std::hash<std::string_view>()(bytes); }
+inline size_t HashOfFile(std::string_view bytes) { return std::hash<std::string_view>()(bytes); }
 
 struct MadeDocument {
   std::shared_ptr<const Document> document;

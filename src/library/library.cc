@@ -142,7 +142,7 @@ void Library::Read(Entry& entry) {
     const bool may_pass = bytes.status().code() != StatusCode::kInvalidArgument;
     return table_.Skip(entry, std::string(MessageOf(bytes.status())), may_pass, clock_.Now());
   }
-  const size_t hash = HashOfBytes(*bytes);
+  const size_t hash = HashOfFile(*bytes);
   if (table_.KeepIfEqual(entry, hash)) return;
   table_.TakeFound(entry, hash, maker_->Find(file.name, *bytes, *known_cuts_), clock_.Now());
 }
@@ -351,6 +351,7 @@ Library::Ticket Library::Clear() {
   next.awaits_listing = true;
   view_ = std::make_shared<const LibraryView>(std::move(next));
   retired_ = {};
+  ++clear_count_;
   return clear_ticket_ = ++last_ticket_;
 }
 
@@ -366,6 +367,18 @@ Documents Library::VersionsOf(std::string_view name) const {
   const std::shared_ptr<const LibraryFile> file = view_->Find(name);
   if (file != nullptr && file->answers()) versions.push_back(file->document);
   return versions;
+}
+
+bool Library::HasErased(const Document& document, uint64_t clear_count) const {
+  if (clear_count == clear_count_.load()) return false;
+  MutexLock lock(mutex_);
+  if (view_->awaits_listing || view_->phase == LibraryView::Phase::kFailed) return false;
+  // A file that is being read may prove to be unchanged.
+  const std::shared_ptr<const LibraryFile> file = view_->Find(document.name);
+  if (file != nullptr && file->document.get() == &document) return false;
+  // A text that was replaced only after the clear is among these.
+  return std::ranges::none_of(retired_.WithName(document.name),
+                              [&document](const auto& one) { return one.get() == &document; });
 }
 
 }  // namespace kvasir

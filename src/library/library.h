@@ -78,6 +78,10 @@ class Library {
   bool HasListed(Ticket ticket) const KV_EXCLUDES(mutex_);
   // For an answer that fails over: the documents that have answered under this name, now or a while ago.
   Documents VersionsOf(std::string_view name) const KV_EXCLUDES(mutex_);
+  uint64_t clear_count() const { return clear_count_.load(); }
+  // Whether this document is an old text that a clear has erased. It is cheap unless a clear has come
+  // since that count.
+  bool HasErased(const Document& document, uint64_t clear_count) const KV_EXCLUDES(mutex_);
 
  private:
   using Entry = FileTable::Entry;
@@ -101,6 +105,7 @@ class Library {
   const Clock& clock_ = *options_.clock;
   const std::shared_ptr<DocumentMaker> maker_;
   std::atomic<bool> stops_{false};
+  std::atomic<uint64_t> clear_count_{0};
 
   // These belong to Turn.
   LibraryFolder folder_;

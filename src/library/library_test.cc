@@ -235,6 +235,8 @@ TEST_F(LibraryTest, AnOldTextStaysForFailoverUntilAClear) {
   Follow();
   EXPECT_THAT(library_->VersionsOf("leave.txt"), Contains(old));
   std::filesystem::remove(folder_ / "parking.txt");
+  const uint64_t clear_count = library_->clear_count();
+  EXPECT_FALSE(library_->HasErased(*old, clear_count));
   const Library::Ticket listing = library_->Clear();
   EXPECT_TRUE(library_->view()->awaits_listing);
   EXPECT_THAT(library_->VersionsOf("parking.txt"), IsEmpty());
@@ -245,6 +247,12 @@ TEST_F(LibraryTest, AnOldTextStaysForFailoverUntilAClear) {
   Follow();
   EXPECT_THAT(library_->VersionsOf("parking.txt"), IsEmpty());
   EXPECT_THAT(library_->VersionsOf("leave.txt"), ElementsAre(testing::Ne(old)));
+  EXPECT_TRUE(library_->HasErased(*old, clear_count));
+  const std::shared_ptr<const Document> spared = library_->view()->Find("leave.txt")->document;
+  EXPECT_FALSE(library_->HasErased(*spared, clear_count));
+  Put("leave.txt", "fifty days of leave");
+  Follow();
+  EXPECT_FALSE(library_->HasErased(*spared, clear_count));
 }
 
 TEST_F(LibraryTest, ALaterStartTokenizesOnlyWhatHasChanged) {

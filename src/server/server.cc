@@ -224,7 +224,8 @@ Status Server::OpenPrompts() {
     service_->AddLibrary(prompt->name, libraries_.back());
     folders.push_back(prompt->folder);
   }
-  if (keeps_texts && !opener_.DiskDirectory().empty() && !served_->stored_prompts.empty())
+  const bool has_prompts = !folders.empty() || !served_->stored_prompts.empty();
+  if (keeps_texts && !opener_.DiskDirectory().empty() && has_prompts)
     text_sweeper_.emplace(served_->home_of_prompts, folders);
   const TimeUs deadline = clock_.Now() + (parent_ != nullptr ? kChildsFirstScanUs : kFirstScanUs);
   for (const auto& library : libraries_) library->AwaitFirstScan(deadline);

@@ -73,7 +73,7 @@ class Server {
   OpenedStores unused_stores_;  // Only clears use these.
   std::unique_ptr<RequestEngine> engine_;
   std::vector<std::shared_ptr<ServedLibrary>> libraries_;
-  std::optional<TextSweeper> text_sweeper_;    // If the disk has had named prompts before.
+  std::optional<TextSweeper> text_sweeper_;    // If the disk may have the texts of a library.
   std::optional<PromptKeeper> prompt_keeper_;  // From Run on, if there are prompts.
   std::unique_ptr<NextTurns> next_turns_;      // Null with --read-ahead off.
   std::unique_ptr<MediaFetcher> media_;        // Null without --allowed-media-domains.

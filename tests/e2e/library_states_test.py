@@ -120,7 +120,7 @@ class ChangesTest(StatesCase):
         self.assertEqual((result.returncode, len((self.work / "out.jsonl").read_text().splitlines())), (2, 3))
         self.assertIn("a document of the library has changed", result.stderr.decode())
 
-    def test_a_stream_fails_over_with_the_text_that_it_began_with(self):
+    def test_a_stream_fails_over_with_the_text_that_it_began_with_until_a_clear(self):
         servers = [self.server(*self.library(), context=60000) for _ in range(2)]
         for server in servers:
             wait_for_library(server)
@@ -138,6 +138,8 @@ class ChangesTest(StatesCase):
             # A server continues an answer only if its prompt has the digest that the first server told.
             while not router.metrics()["kvasir_route_continued_total"]:
                 self.assertEqual({next(events)["model"] for _ in range(200)}, {"kb/hr/leave.txt"})
+            self.assertEqual(second.post("/v1/kv/clear", {"model": "kb"})["not_reached"], [])
+            self.assertIn("a clear has erased", next(event for event in events if "error" in event)["error"]["message"])
 
     def test_the_servers_own_log_is_no_document(self):
         log, port = self.root / "log.txt", free_port()

@@ -344,6 +344,7 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
 
 void GenerationExchange::Advance() {
   if (over_) return;
+  if (const std::optional<ApiError> error = CheckDocumentIsNotErased(call_)) return Fail(*error);
   while (!leaving_ && !unsent_.empty() && running_count_ < max_running_) {
     if (open_ && call_.model->clock->Now() >= deadline_) return Fail(TimedOut());
     const size_t index = unsent_.front();

@@ -55,6 +55,17 @@ LibraryChoice ChooseForCall(const ApiCall& call, const LibraryView& view,
   return view.Choose(begun->file.name, questions);
 }
 
+std::optional<ApiError> CheckDocumentIsNotErased(const ApiCall& call) {
+  const NamedDocuments* const named = call.documents.get();
+  if (named == nullptr || !named->part.has_value() ||
+      !named->library->HasErased(*named->part->document, named->clear_count))
+    return std::nullopt;
+  ApiError error = ModelNotFound(Excerpt(named->asked));
+  error.message =
+      "The answer's document was changed or deleted, and a clear has erased its old text";
+  return error;
+}
+
 std::string TagOfPart(const ChosenPart& part) {
   return fmt::format("{}p{}", part.document->text_digest.substr(0, kDocumentTagDigits),
                      part.number + 1);

@@ -20,10 +20,15 @@ class Library;
 struct NamedDocuments {
   std::string asked;  // That name.
   std::string path;   // As for LibraryView::Within.
-  // WithDocument sets these two. An answer that fails over gets no view.
+  // WithDocument sets the rest. An answer that fails over gets no view.
   std::shared_ptr<const LibraryView> view = nullptr;
   std::optional<ChosenPart> part = std::nullopt;  // nullopt: no document matches.
+  std::shared_ptr<const Library> library = nullptr;
+  uint64_t clear_count = 0;  // The library's, from before the part was chosen.
 };
+
+// An answer may finish with an old text, but not after a clear of its library.
+std::optional<ApiError> CheckDocumentIsNotErased(const ApiCall& call);
 
 // The part with which an answer that fails over has begun, even if its file has changed since.
 // nullopt for any other call, and if this server does not know that text.

@@ -169,6 +169,8 @@ class DocumentWait : public std::enable_shared_from_this<DocumentWait> {
     NamedDocuments named = *call_.documents;
     named.view = view_;
     named.part = part;
+    named.library = served_->library();
+    named.clear_count = clear_count_;
     call_.documents = std::make_shared<const NamedDocuments>(std::move(named));
     if (part.has_value() && is_from_batch())
       call_.exchange->reply_headers().Add(kDocumentField, BatchTagsOf(*part->document));
@@ -197,6 +199,7 @@ class DocumentWait : public std::enable_shared_from_this<DocumentWait> {
   void (*const handler_)(const ApiCall&);
   const std::shared_ptr<ServedLibrary> served_;
   Library& library_;
+  const uint64_t clear_count_ = library_.clear_count();
   const AskedChat asked_;
   const TimeUs deadline_;
   std::optional<ResponseHistory> history_;   // The caller's ends with its handler.
