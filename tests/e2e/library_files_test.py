@@ -56,8 +56,8 @@ class LibraryFilesTest(LibraryCase):
         os.mkfifo(self.root / "pipe.txt")
         server = self.server(*self.library(), "--api-key-file", self.write_keys("papers/keys.txt", ANN))
         found = settled(server, len(DOCUMENTS) + len(wanted) + len(skipped), ANN)
-        # An EPUB begins with its metadata.
-        self.assertEqual({name: re.sub(r"(?s)^---\n.*?\n---\s+", "", text_of(server, name, ANN)) for name in wanted}, wanted)
+        # An EPUB begins with its metadata and an empty heading.
+        self.assertEqual({name: re.sub(r"(?s)^---\n.*?\n---\s+#\s+", "", text_of(server, name, ANN)) for name in wanted}, wanted)
         for name, cause in skipped.items():
             self.assertIn(cause, found[name])
             self.assertEqual(status_of(server, ANN, model=f"kb/{name}"), 404)
@@ -68,7 +68,7 @@ class LibraryFilesTest(LibraryCase):
         subprocess.run(["pandoc", "--from=html", "-o", self.root / "b.docx"], input=page.encode(), check=True)
         server = self.server(*self.library())
         settled(server, 4)
-        self.assertRegex(text_of(server, "b.docx"), "(?s)^---\ntitle: Budget of Berlin.*1001 euros.*1012 euros")
+        self.assertRegex(text_of(server, "b.docx"), "(?s)^Budget of Berlin.*1001 euros.*1012 euros")
 
     def test_another_groups_library_within_the_folder_stops_the_start(self):
         options = (*self.keys, *self.library("[prompt hr]", "folder = papers/hr/", "cache = rivals"))
