@@ -22,7 +22,6 @@ StatusOr<Driver> Load() {
   };
 #define KVASIR_FIND(name) find(#name, driver.name)
   KVASIR_FIND(cuInit);
-  KVASIR_FIND(cuDriverGetVersion);
   KVASIR_FIND(cuGetErrorString);
   KVASIR_FIND(cuDeviceGetCount);
   KVASIR_FIND(cuDeviceGet);
@@ -40,6 +39,8 @@ StatusOr<Driver> Load() {
   KVASIR_FIND(cuMemFree_v2);
   KVASIR_FIND(cuMemHostAlloc);
   KVASIR_FIND(cuMemFreeHost);
+  KVASIR_FIND(cuMemHostRegister_v2);
+  KVASIR_FIND(cuMemHostUnregister);
   KVASIR_FIND(cuMemcpyAsync);
   KVASIR_FIND(cuStreamCreate);
   KVASIR_FIND(cuStreamDestroy_v2);
@@ -63,7 +64,6 @@ StatusOr<Driver> Load() {
                       "is needed",
                       missing);
   }
-  KVASIR_FIND(cuLaunchKernelEx);
 #undef KVASIR_FIND
   return driver;
 }

@@ -136,7 +136,6 @@ int Launch(void* function, unsigned grid_x, unsigned grid_y, unsigned, unsigned 
 
 constexpr Driver kDriver = {
     .cuInit = [](unsigned) { return 0; },
-    .cuDriverGetVersion = [](int* version) { return *version = 11040, 0; },
     .cuGetErrorString =
         [](int error, const char** text) {
           *text = error == kOutOfMemory ? "out of memory"
@@ -179,6 +178,9 @@ constexpr Driver kDriver = {
           return *address == nullptr ? kOutOfMemory : 0;
         },
     .cuMemFreeHost = [](void* address) { return std::free(address), 0; },
+    .cuMemHostRegister_v2 =
+        [](void*, size_t, unsigned) { return current_context == nullptr ? kInvalidContext : 0; },
+    .cuMemHostUnregister = [](void*) { return 0; },
     .cuMemcpyAsync =
         [](uint64_t to, uint64_t from, size_t size, void* stream) {
           return Put(stream, [=] {
@@ -235,7 +237,6 @@ constexpr Driver kDriver = {
         [](void* executable) { return delete static_cast<std::vector<Work>*>(executable), 0; },
     .cuGraphDestroy = [](void* graph) { return delete static_cast<std::vector<Work>*>(graph), 0; },
     .cuLaunchKernel = Launch,
-    .cuLaunchKernelEx = nullptr,
 };
 
 }  // namespace
