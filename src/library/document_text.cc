@@ -59,8 +59,11 @@ std::string KeptName(const PromptFolder& kept, std::string_view format, std::str
   return kept.NameOfText(fmt::format("markdown of {}", format), bytes);
 }
 
+constexpr std::string_view kComplaintsMark = "!";
+
 std::string KeptForm(const ConvertedDocument& conversion) {
-  return fmt::format("{}\n{}\n{}", conversion.edition, conversion.warning, conversion.markdown);
+  return fmt::format("{}{}\n{}\n{}", conversion.has_complaints ? kComplaintsMark : "",
+                     conversion.edition, conversion.warning, conversion.markdown);
 }
 
 ConvertedDocument FromKeptForm(std::string_view kept_form) {
@@ -70,6 +73,8 @@ ConvertedDocument FromKeptForm(std::string_view kept_form) {
     return std::string(line);
   };
   ConvertedDocument conversion;
+  conversion.has_complaints = kept_form.starts_with(kComplaintsMark);
+  if (conversion.has_complaints) kept_form.remove_prefix(kComplaintsMark.size());
   conversion.edition = take_line();
   conversion.warning = take_line();
   conversion.markdown = kept_form;
@@ -97,6 +102,28 @@ std::optional<DocumentText> FindPlainText(const PromptFolder& kept, std::string_
   return document;
 }
 
+struct KeptText {
+  DocumentText document;
+  std::string edition = {};  // Empty for a text of release 0.14.0, and without any text.
+};
+
+KeptText FindKeptText(const PromptFolder& kept, std::string_view format, std::string_view bytes) {
+  const std::string name = KeptName(kept, format, bytes);
+  const std::optional<std::string> kept_form = kept.Find(name);
+  if (!kept_form.has_value()) {
+    DocumentText document = FindPlainText(kept, format, bytes)
+                                .value_or(DocumentText{NotFound("it is not converted yet")});
+    document.needs_conversion = true;
+    return {std::move(document)};
+  }
+  ConvertedDocument conversion = FromKeptForm(*kept_form);
+  DocumentText document =
+      TextFrom(std::move(conversion.markdown), format, std::move(conversion.warning));
+  document.kept_name = name;
+  document.needs_conversion = conversion.has_complaints;
+  return {std::move(document), std::move(conversion.edition)};
+}
+
 }  // namespace
 
 Status CheckDocumentKind(std::string_view name) {
@@ -112,20 +139,16 @@ DocumentReader::DocumentReader(const PromptFolder& kept) : kept_(kept) {
 DocumentText DocumentReader::Find(std::string_view name, std::string_view bytes) const {
   const std::string_view format = FormatOfDocument(name);
   if (format == "text") return TextFrom(std::string(bytes), format, "");
-  const std::string kept_name = KeptName(kept_, format, bytes);
-  if (const std::optional<std::string> kept_form = kept_.Find(kept_name)) {
-    ConvertedDocument conversion = FromKeptForm(*kept_form);
-    DocumentText document =
-        TextFrom(std::move(conversion.markdown), format, std::move(conversion.warning));
-    const StatusOr<std::string> edition = converters_.Edition(format, /*stops=*/false);
-    document.kept_name = kept_name;
-    document.needs_conversion = !edition.ok() || *edition != conversion.edition;
-    return document;
+  KeptText found = FindKeptText(kept_, format, bytes);
+  if (found.edition.empty()) return std::move(found.document);
+  const StatusOr<std::string> edition = converters_.Edition(format, /*stops=*/false);
+  if (edition.ok() && *edition != found.edition) {
+    return {.status = NotFound("another release has converted it"),
+            .kept_name = found.document.kept_name,
+            .needs_conversion = true};
   }
-  DocumentText document = FindPlainText(kept_, format, bytes)
-                              .value_or(DocumentText{NotFound("it is not converted yet")});
-  document.needs_conversion = true;
-  return document;
+  if (!edition.ok()) found.document.needs_conversion = true;
+  return std::move(found.document);
 }
 
 DocumentText DocumentReader::Convert(std::string_view name, std::string_view bytes,
@@ -141,8 +164,9 @@ DocumentText DocumentReader::Convert(std::string_view name, std::string_view byt
   }
 
   const Status& fault = conversion.status();
-  DocumentText document = Find(name, bytes);
-  const bool is_of_earlier_release = document.kept_name != kept_name;
+  KeptText found = FindKeptText(kept_, format, bytes);
+  DocumentText document = std::move(found.document);
+  const bool is_of_earlier_release = found.edition.empty();
   // That release gave an ODT file to the same pandoc, which misreads it.
   const bool is_misread = is_of_earlier_release && format == "odt" && absl::IsUnimplemented(fault);
   if (!document.status.ok() || is_misread) {

@@ -38,7 +38,8 @@ class DocumentReader {
   explicit DocumentReader(const PromptFolder& kept);
 
   // The text of a plain file, or a text that an earlier conversion of these bytes has kept. It waits
-  // for the disk, but converts nothing. Without either, the status is kNotFound.
+  // for the disk, but converts nothing. The status is kNotFound without either, and if the
+  // installed converters are of another release than those that made the text.
   DocumentText Find(std::string_view name, std::string_view bytes) const;
 
   // Runs the converters until they end or `stops` is set, and keeps their text. After a fault,

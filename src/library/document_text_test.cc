@@ -50,13 +50,16 @@ class KeptTexts : public testing::Test {
   const PromptFolder kept_{work_, "kb", "papers"};
 };
 
-TEST_F(KeptTexts, AnotherReleaseConvertsAgainWhileTheTextServes) {
+TEST_F(KeptTexts, AnotherReleaseConvertsAgainButAMissingOneLosesNoText) {
   Install("pandoc", "3.1", "echo first");
   EXPECT_TRUE(absl::IsNotFound(Find("a.html").status));
   EXPECT_EQ(Convert("a.html").text, "first\n");
   EXPECT_FALSE(Find("a.html").needs_conversion);
-  Install("pandoc", "3.12", "echo second");
+  std::filesystem::remove(work_ / "pandoc");
   EXPECT_EQ(Find("a.html").text, "first\n");
+  EXPECT_EQ(Convert("a.html").text, "first\n");
+  Install("pandoc", "3.12", "echo second");
+  EXPECT_TRUE(absl::IsNotFound(Find("a.html").status));
   EXPECT_TRUE(Find("a.html").needs_conversion);
   EXPECT_EQ(Convert("a.html").text, "second\n");
 }

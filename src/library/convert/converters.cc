@@ -31,7 +31,7 @@ void AddComplaints(const ConverterProgram& program, std::string_view complaints,
                    std::vector<std::string>* warnings, ConvertedDocument* conversion) {
   if (complaints.empty()) return;
   warnings->push_back(fmt::format("{} says: {}", program.name, complaints));
-  conversion->edition.clear();
+  conversion->has_complaints = true;
 }
 
 }  // namespace

@@ -13,10 +13,10 @@
 namespace kvasir {
 
 struct ConvertedDocument {
-  std::string markdown;  // That of a PDF has kPageMark before each page.
-  std::string warning;   // One line: the programs' complaints, and what else the text lacks.
-  // As from Converters::Edition. Empty after a complaint, because another try may go better.
-  std::string edition;
+  std::string markdown;         // That of a PDF has kPageMark before each page.
+  std::string warning;          // One line: the programs' complaints, and what else the text lacks.
+  std::string edition;          // As from Converters::Edition.
+  bool has_complaints = false;  // Then another try may go better.
 };
 
 class Converters {
