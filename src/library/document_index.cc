@@ -191,16 +191,21 @@ Status DocumentIndex::Write(std::string_view sql, SqliteStatements::Values value
 
 // FTS5 only marks a removed row, whose words stay until the next merge. A copy is merged, so that no
 // choice waits for it.
-StatusOr<std::string> DocumentIndex::Save() const {
-  MemoryDatabase copy;
+Status DocumentIndex::Save(const std::function<void(std::string_view)>& write) const {
+  std::string_view bytes;  // Only this thread changes them.
   {
     MutexLock lock(mutex_);
-    if (!has_removed_rows_) return std::string(database_.bytes());
-    KV_RETURN_IF_ERROR(copy.Open(database_.bytes()));
+    bytes = database_.bytes();
   }
-  KV_RETURN_IF_ERROR(copy.Run("INSERT INTO passages (passages) VALUES ('optimize')").status());
-  KV_RETURN_IF_ERROR(copy.Run("VACUUM").status());
-  return std::string(copy.bytes());
+  MemoryDatabase copy;
+  if (has_removed_rows_) {
+    KV_RETURN_IF_ERROR(copy.Open(bytes));
+    KV_RETURN_IF_ERROR(copy.Run("INSERT INTO passages (passages) VALUES ('optimize')").status());
+    KV_RETURN_IF_ERROR(copy.Run("VACUUM").status());
+    bytes = copy.bytes();
+  }
+  write(bytes);
+  return OkStatus();
 }
 
 std::optional<size_t> DocumentIndex::PartOfRow(int64_t row) const {

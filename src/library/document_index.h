@@ -10,6 +10,7 @@
 
 #include <atomic>
 #include <cstdint>
+#include <functional>
 #include <map>
 #include <memory>
 #include <optional>
@@ -36,8 +37,8 @@ class DocumentIndex {
   // earlier ones or these. Cost: linear in the text that came or went. It fails once `stops` is set,
   // and must not be used after a failure.
   Status Update(const Documents& documents, const std::atomic<bool>& stops) KV_EXCLUDES(mutex_);
-  // The bytes have no word of a document that has gone. Cost: linear in the whole index.
-  StatusOr<std::string> Save() const KV_EXCLUDES(mutex_);
+  // Gives `write` the bytes, which have no word of a document that has gone. Cost: linear in the whole index.
+  Status Save(const std::function<void(std::string_view)>& write) const KV_EXCLUDES(mutex_);
 
   // Chooses within `path`, which is empty, a subfolder with a slash at its end, or a document's name.
   // The first question that matches a part chooses it, and a later question moves only to a part that

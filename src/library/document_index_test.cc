@@ -54,6 +54,12 @@ class DocumentChoice : public testing::Test {
     return ChosenBy(*index_, questions, path);
   }
 
+  std::string Saved() const {
+    std::string saved;
+    EXPECT_TRUE(index_->Save([&saved](std::string_view bytes) { saved = bytes; }).ok());
+    return saved;
+  }
+
   std::map<std::string, std::shared_ptr<const Document>> by_name_;
   std::unique_ptr<DocumentIndex> index_ = DocumentIndex::Open().value();
 };
@@ -131,7 +137,7 @@ TEST_F(DocumentChoice, AfterAnyChangesItChoosesAsANewIndexDoes) {
       const std::vector<std::string> questions = {words(2), words(6)};
       ASSERT_EQ(Chosen(questions, path), ChosenBy(*fresh, questions, path)) << round;
     }
-    if (round % 10 == 9) index_ = DocumentIndex::Open(index_->Save().value(), documents()).value();
+    if (round % 10 == 9) index_ = DocumentIndex::Open(Saved(), documents()).value();
   }
 }
 
@@ -139,11 +145,10 @@ TEST_F(DocumentChoice, ASavedIndexHasNoWordOfADocumentThatHasGone) {
   Add("a.txt", "eagles");
   Add("quokka.txt", "zorilla");
   EXPECT_EQ(Chosen({"Zorilla?"}), "quokka.txt");
-  EXPECT_THAT(index_->Save().value(), HasSubstr("zorilla"));
+  EXPECT_THAT(Saved(), HasSubstr("zorilla"));
   by_name_.erase("quokka.txt");
   EXPECT_EQ(Chosen({"Zorilla?"}), "");
-  for (const char* word : {"zorilla", "quokka"})
-    EXPECT_THAT(index_->Save().value(), Not(HasSubstr(word)));
+  for (const char* word : {"zorilla", "quokka"}) EXPECT_THAT(Saved(), Not(HasSubstr(word)));
 }
 
 }  // namespace

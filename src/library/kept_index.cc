@@ -55,8 +55,7 @@ void KeptIndex::Save() {
   was_ever_saved_ = true;
   if (!folder_.keeps_texts()) return;
   folder_.Keep(name_of_cuts_, KnownCuts::Write(documents_));
-  if (const StatusOr<std::string> bytes = index_->Save(); bytes.ok())
-    folder_.Keep(saved_name_, *bytes);
+  index_->Save([this](std::string_view bytes) { folder_.Keep(saved_name_, bytes); }).IgnoreError();
 }
 
 }  // namespace kvasir

@@ -1,5 +1,7 @@
 #include "library/library.h"
 
+#include <malloc.h>
+
 #include <algorithm>
 #include <utility>
 
@@ -219,6 +221,8 @@ void Library::TendIndex(bool has_read_all) {
     if (!fault_.empty()) return;
     is_indexed_ = true;
     known_cuts_ = KnownCuts();
+    // The first reading leaves many holes between the documents.
+    if (!has_tidied_) ::malloc_trim(0);
   }
   if (!is_published_ && !is_open_) is_open_ = HasEndedFirstScan();
   // A file that is still unread may be one that was renamed, and then needs its kept text.

@@ -26,7 +26,7 @@ class MemoryDatabase {
                         const SqliteStatements::OnRow& on_row = nullptr) {
     return statements_.Run(database_, sql, values, on_row);
   }
-  // Valid until the next statement. REQUIRES: no transaction is open.
+  // Valid until the next write. REQUIRES: no transaction is open.
   std::string_view bytes() const;
 
  private:
