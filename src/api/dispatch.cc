@@ -10,7 +10,6 @@
 #include "api/answers_tag.h"
 #include "api/handlers.h"
 #include "api/profile.h"
-#include "api/prompt/document_wait.h"
 #include "door/ollama_routes.h"
 #include "door/ollama_spelling.h"
 #include "door/routes.h"

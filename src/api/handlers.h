@@ -58,6 +58,9 @@ void HandleKvClear(const ApiCall& call);
 void HandleDocuments(const ApiCall& call);
 // Sets call->documents for the model `asked`. REQUIRES: the call's named prompt is a library.
 void NameDocuments(const std::string& asked, ApiCall* call);
+// Calls `handler`, now or later, with the view and the part in `documents` set. Or it fails the call.
+// A call that names no library goes to `handler` at once.
+void WithDocument(const ApiCall& call, void (*handler)(const ApiCall&));
 void HandleKvLosses(const ApiCall& call);
 void HandlePage(const ApiCall& call);
 

@@ -14,7 +14,7 @@ namespace {
 
 // A library with a thousand pictures must not fill the log. GET /v1/documents has them all.
 constexpr size_t kMaxLoggedProblems = 10;
-constexpr TimeUs kShortestTurnPauseUs = 1'000, kIdleTurnPauseUs = 100'000;
+constexpr TimeUs kShortestTurnPauseUs = 1'000, kIdleTurnPauseUs = 200'000;
 // After so much reading, the turn goes on, so that the files that were read can answer.
 constexpr TimeUs kMaxReadingUs = 300'000;
 // Conversions may end hundreds of times a second, and a view costs time for each file.

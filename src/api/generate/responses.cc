@@ -7,7 +7,6 @@
 #include "api/cache/old_responses.h"
 #include "api/dispatch.h"
 #include "api/handlers.h"
-#include "api/prompt/document_wait.h"
 #include "text/chat/members.h"
 
 namespace kvasir {

@@ -1,5 +1,7 @@
-#include "api/prompt/document_wait.h"
-
+// Finds the document for a request to a library, and makes sure that its file is unchanged.
+//
+// A request waits for up to ten seconds while its document is being read, and then gets 503. It never
+// gets an old text, or another document in its place. The wait takes no HTTP worker.
 #include <algorithm>
 #include <chrono>
 #include <memory>
