@@ -1,5 +1,7 @@
 #include "library/library.h"
 
+#include <malloc.h>
+
 #include <algorithm>
 #include <utility>
 
@@ -12,7 +14,7 @@ namespace {
 
 // A library with a thousand pictures must not fill the log. GET /v1/documents has them all.
 constexpr size_t kMaxLoggedProblems = 10;
-constexpr TimeUs kShortestTurnPauseUs = 1'000, kIdleTurnPauseUs = 100'000;
+constexpr TimeUs kShortestTurnPauseUs = 1'000, kIdleTurnPauseUs = 200'000;
 // After so much reading, the turn goes on, so that the files that were read can answer.
 constexpr TimeUs kMaxReadingUs = 300'000;
 // Conversions may end hundreds of times a second, and a view costs time for each file.
@@ -219,6 +221,8 @@ void Library::TendIndex(bool has_read_all) {
     if (!fault_.empty()) return;
     is_indexed_ = true;
     known_cuts_ = KnownCuts();
+    // The first reading leaves many holes between the documents.
+    if (!has_tidied_) ::malloc_trim(0);
   }
   if (!is_published_ && !is_open_) is_open_ = HasEndedFirstScan();
   // A file that is still unread may be one that was renamed, and then needs its kept text.
