@@ -12,6 +12,7 @@
 #include "api/cache/unsaved_places.h"
 #include "api/generate/saved_time.h"
 #include "api/handlers.h"
+#include "api/prompt/document_choice.h"
 #include "base/counted.h"
 #include "base/unix_time.h"
 #include "request/reported_skip.h"
@@ -95,7 +96,9 @@ Generation BeginGeneration(const ApiCall& call, GenerationParameters parameters,
   generation.fingerprint = call.model->fingerprint;
   if (const Adapter* const adapter = generation.adapter.adapter)
     generation.fingerprint += "-" + ToHex(adapter->digest).substr(0, 8);
-  // The next server finds the text by this, if the file is edited before the answer fails over.
+  // The next server finds the texts by these, if a file is edited before the answer fails over.
+  if (call.documents != nullptr && call.documents->part.has_value())
+    generation.fingerprint += "-" + TagOfPart(*call.documents->part);
   if (call.named_prompt != nullptr) generation.fingerprint += "-" + call.named_prompt->Tag();
   generation.created = call.service.UnixTime();
   generation.random = call.service.NextRandom();
@@ -341,6 +344,7 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
 
 void GenerationExchange::Advance() {
   if (over_) return;
+  if (const std::optional<ApiError> error = CheckDocumentIsNotErased(call_)) return Fail(*error);
   while (!leaving_ && !unsent_.empty() && running_count_ < max_running_) {
     if (open_ && call_.model->clock->Now() >= deadline_) return Fail(TimedOut());
     const size_t index = unsent_.front();

@@ -38,7 +38,7 @@ void WithHistory(const ApiCall& call, void (*handler)(const ApiCall&)) {
         next.renewed_at = loaded.renewed_at;
         if (const std::optional<ApiError> error = KeepPreviousModel(&next))
           return next.Fail(*error);
-        handler(next);
+        WithDocument(next, handler);
       });
 }
 
