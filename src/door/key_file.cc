@@ -4,6 +4,7 @@
 #include <cctype>
 #include <map>
 #include <optional>
+#include <span>
 #include <string_view>
 #include <utility>
 
@@ -56,6 +57,19 @@ Status CheckKeyWord(std::string_view what, std::string_view word) {
       what, kMinUnquotedCharacters);
 }
 
+// Other languages' comment signs that consist of the characters of a key. A line that was withdrawn
+// with one would give its rights to a key that its holder can guess.
+Status CheckNoCommentSign(std::string_view first_word) {
+  for (const std::string_view sign : {"//", "--", "..", "~~"}) {
+    if (!first_word.starts_with(sign)) continue;
+    return InvalidArgument(
+        "{} begins no comment here; put # before a line to withdraw it. If the key itself begins "
+        "like that, put it in quotes",
+        sign);
+  }
+  return OkStatus();
+}
+
 // The words of a trimmed line, up to its comment. The full-width space and comment sign count too.
 // Quotes around a key or an id keep its blanks.
 std::vector<std::string_view> WordsOfKeyLine(std::string_view line) {
@@ -70,6 +84,11 @@ std::vector<std::string_view> WordsOfKeyLine(std::string_view line) {
     line = WithoutBlanks(line.substr(end));
   }
   return words;
+}
+
+// A setting's name includes its equals sign.
+std::string_view KeySettingNameOf(std::string_view word) {
+  return word == "disabled" ? word : word.substr(0, word.find('=') + 1);
 }
 
 // Whether the line has had this setting already; nullopt if `name` is none.
@@ -139,10 +158,11 @@ Status SetKeySetting(std::string_view name, std::string_view value, KeyEntry* en
 Status ReadKeyWords(const std::vector<std::string_view>& words, KeyEntry* entry) {
   entry->key = WithoutQuotes(words.front());
   for (const std::string_view word : words) KV_RETURN_IF_ERROR(CheckUtf8(word));
+  KV_RETURN_IF_ERROR(CheckNoCommentSign(words.front()));
   KV_RETURN_IF_ERROR(CheckKeyWord("the key", words.front()));
   for (size_t i = 1; i < words.size(); ++i) {
     const std::string_view word = words[i];
-    const std::string_view name = word == "disabled" ? word : word.substr(0, word.find('=') + 1);
+    const std::string_view name = KeySettingNameOf(word);
     const std::optional<bool> is_repeated = HasKeySetting(name, *entry);
     if (!is_repeated.has_value()) {
       return InvalidArgument(
@@ -158,15 +178,48 @@ Status ReadKeyWords(const std::vector<std::string_view>& words, KeyEntry* entry)
   return OkStatus();
 }
 
+bool SaysDisabled(std::span<const std::string_view> words) {
+  return std::ranges::any_of(
+      words, [](std::string_view word) { return EqualsIgnoreCase(word, "disabled"); });
+}
+
+// Whether the line has `disabled`, but a setting in place of its key. A tool that appends to a line
+// of a file from Windows writes such a line, because it appends behind the carriage return.
+// REQUIRES: there is a word.
+bool IsDetachedDisabled(const std::vector<std::string_view>& words) {
+  const std::string first = LowerCase(words.front());
+  return HasKeySetting(KeySettingNameOf(first), {}).has_value() && SaysDisabled(words);
+}
+
 // REQUIRES: there is a word.
 KeyLine ReadKeyLine(size_t number, const std::vector<std::string_view>& words) {
   KeyLine line = {.number = number};
   line.status = ReadKeyWords(words, &line.entry);
   // A mistake in the line must not keep its key alive.
-  line.entry.is_disabled = std::any_of(words.begin() + 1, words.end(), [](std::string_view word) {
-    return EqualsIgnoreCase(word, "disabled");
-  });
+  line.entry.is_disabled = SaysDisabled(std::span(words).subspan(1));
   return line;
+}
+
+std::vector<KeyLine> ReadKeyLines(std::string_view text) {
+  std::vector<KeyLine> lines;
+  size_t number = 0;
+  bool follows_key = false;  // The last line that is not empty is `lines.back()`, and no comment.
+  for (const std::string_view line : TrimmedLines(text)) {
+    ++number;
+    if (line.empty()) continue;
+    const std::vector<std::string_view> words = WordsOfKeyLine(line);
+    if (words.empty()) {
+      follows_key = false;
+    } else if (follows_key && IsDetachedDisabled(words)) {
+      lines.back().entry.is_disabled = true;
+      lines.back().status.Update(InvalidArgument(
+          "a line end or a carriage return stands between the key and `disabled`; remove it"));
+    } else {
+      lines.push_back(ReadKeyLine(number, words));
+      follows_key = true;
+    }
+  }
+  return lines;
 }
 
 bool HaveEqualLimits(const KeyEntry& a, const KeyEntry& b) {
@@ -177,6 +230,8 @@ bool HaveEqualLimits(const KeyEntry& a, const KeyEntry& b) {
 const char* ConflictOfOneKey(const KeyEntry& a, const KeyEntry& b) {
   if (a.key_group != b.key_group || a.identity() != b.identity() || a.is_disabled != b.is_disabled)
     return "have one key, but not the same cache=, id= or disabled; keep one of the two";
+  if (a.name != b.name || a.role != b.role)
+    return "have one key, but not the same name= and role=; give each person a key of their own";
   if (a.is_disabled || HaveEqualLimits(a, b)) return nullptr;
   return "have one key, but not the same limits; keep one of the two";
 }
@@ -253,12 +308,7 @@ KeyFile ParseKeyFile(const std::vector<std::string>& given, const std::string& n
   const StatusOr<std::string> text = DecodeCommentedText(std::move(bytes));
   if (!text.ok()) return {{}, WithPrefix(text.status(), name)};
   KeyFile file;
-  size_t number = 0;
-  for (const std::string_view line : TrimmedLines(*text)) {
-    ++number;
-    const std::vector<std::string_view> words = WordsOfKeyLine(line);
-    if (!words.empty()) file.lines.push_back(ReadKeyLine(number, words));
-  }
+  file.lines = ReadKeyLines(*text);
   file.keys = JoinKeyLines(given, name, file.lines);
   return file;
 }

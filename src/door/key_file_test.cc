@@ -92,6 +92,34 @@ TEST(KeyFile, TheLinesOfOneAccountMustAgree) {
       KeysOfFile("sk-2-of-16-chars id=sk-1-of-16-chars role=admin", {"sk-1-of-16-chars"}).ok());
 }
 
+TEST(KeyFile, TwoLinesOfOneKeyMustAgreeInEverySetting) {
+  for (const char* setting : {"name=it", "role=admin", "role=router", "cache=a", "id='old'",
+                              "max-requests=2", "min-priority=1", "disabled"}) {
+    EXPECT_EQ(ProblemOf(fmt::format("'ann' {0}\n'ben'\n'ann' {0}\n", setting)), "");
+    for (const std::string& text : {fmt::format("'ann'\n'ben'\n'ann' {}\n", setting),
+                                    fmt::format("'ann' {}\n'ben'\n'ann'\n", setting)}) {
+      EXPECT_THAT(ProblemOf(text), HasSubstr(":3: this line and line 1 have one key")) << text;
+    }
+  }
+}
+
+TEST(KeyFile, ACommentSignOfAnotherLanguageGivesNoKey) {
+  for (const char* sign : {"//", "///", "--", "..", "~~", "/*", "<!--", ";", "%", "!", "'", "\""}) {
+    for (const char* blank : {"", " "}) {
+      const std::string text = fmt::format("'ann'\n{}{}sk-1-of-16-chars role=admin\n", sign, blank);
+      EXPECT_THAT(ProblemOf(text), HasSubstr(":2: ")) << text;
+      EXPECT_THAT(ProblemOf(text), HasSubstr("put # before")) << text;
+    }
+  }
+}
+
+TEST(KeyFile, AKeyMayBeginWithOneSignOrHaveACommentSignInQuotes) {
+  for (const char* word : {"/sk-1-of-16-chars", "-sk-1-of-16-chars", ".sk-1-of-16-chars",
+                           "~sk-1-of-16-chars", "+/sk--1//of-16-chars", "'//sk'", "\"--sk\""}) {
+    EXPECT_EQ(ProblemOf(word), "") << word;
+  }
+}
+
 TEST(KeyFile, TheUsableLinesOfOneAccountHaveEqualLimits) {
   for (const char* limit : {"max-requests=2", "tokens-per-minute=5", "computed-tokens-per-minute=5",
                             "min-priority=1"}) {

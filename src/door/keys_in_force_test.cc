@@ -46,6 +46,26 @@ TEST_F(KeysInForceTest, ALineThatDisablesAKeyCountsEvenIfItIsInvalid) {
   EXPECT_THAT(After(std::string(kFirstFile) + "'ben' Disabled\n"), ElementsAre("ann"));
 }
 
+TEST_F(KeysInForceTest, ACarriageReturnCannotHideThatAKeyIsDisabled) {
+  for (const char* end : {"\r disabled", "\r\r disabled", "\r name=ben Disabled", "\ndisabled",
+                          " # Ben\r disabled", "\r disabled since May"}) {
+    ASSERT_THAT(After(kFirstFile), ElementsAre("ann", "ben"));
+    EXPECT_THAT(After(fmt::format("'ann' max-requests=2\r\n'ben'{}\n", end)), ElementsAre("ann"))
+        << end;
+    EXPECT_THAT(keys_.problem(), StartsWith("keys:2: a line end or a carriage return"));
+  }
+}
+
+TEST_F(KeysInForceTest, DisablingAWithdrawnLineEndsNoOtherKey) {
+  EXPECT_THAT(After(std::string(kFirstFile) + "# 'carol'\r disabled\n"), ElementsAre("ann", "ben"));
+}
+
+TEST_F(KeysInForceTest, ASecondLineGivesAKeyNoRole) {
+  After(std::string(kFirstFile) + "'ben' role=admin\n");
+  EXPECT_EQ(keys_.state(), KeysInForce::FileState::kRefused);
+  EXPECT_EQ(keys_.keys().back().role, KeyRole::kClient);
+}
+
 TEST_F(KeysInForceTest, TheLastKeyEndsAndTheListStaysClosed) {
   EXPECT_THAT(After("# 'ann'\n"), IsEmpty());
   EXPECT_FALSE(ApiKeys(keys_.keys()).Admits(HttpRequest()));
