@@ -1,6 +1,7 @@
 // kvasir import: copies the stored responses of earlier places into a server's database.
 #include <csignal>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -15,8 +16,12 @@ namespace kvasir {
 namespace {
 
 void PrintEarlierFolders() {
-  const std::vector<EarlierFolder> folders = EarlierFolders();
-  if (folders.empty()) PrintOut("Release 0.13.0 has noted no folder with stored responses.\n");
+  const std::optional<EarlierFolder> cache = CacheFolderWithResponses();
+  // 0.13.0 may have noted that folder too.
+  std::vector<EarlierFolder> folders =
+      EarlierFolders(cache.has_value() ? cache->disk : FolderDisk());
+  if (cache.has_value()) folders.push_back(*cache);
+  if (folders.empty()) PrintOut("Found no folder with stored responses of earlier releases.\n");
   for (const auto& [disk, awaits_import] : folders) {
     PrintOut("{}: {}\n", disk.path,
              !awaits_import.ok() ? MessageOf(awaits_import.status())
@@ -31,7 +36,7 @@ class ImportCommand : public Command {
   std::string description() const override {
     return "Copy stored responses from a server's or a node's folder, or from a Redis URL, to "
            "where `kvasir serve` keeps them with the same options. Without a source, list the "
-           "folders that 0.13.0 has used";
+           "folders that releases up to 0.13.0 have used";
   }
   std::vector<std::string> usual_options() const override {
     return {"--responses", "--kv-disk", "--kv-remote", "--store-key", "--remove"};

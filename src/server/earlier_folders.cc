@@ -9,6 +9,7 @@
 #include "io/kept_files.h"
 #include "io/log.h"
 #include "io/text_file.h"
+#include "server/store_flags.h"
 #include "store/import/import_source.h"
 #include "store/import/unimported_texts.h"
 
@@ -48,6 +49,17 @@ std::vector<EarlierFolder> EarlierFolders(const FolderDisk& own) {
   return folders;
 }
 
+std::optional<EarlierFolder> CacheFolderWithResponses() {
+  const FolderDisk disk = FolderDisk::Probe(DefaultKvDirectory());
+  if (disk.path.empty() || disk.is_absent()) return std::nullopt;
+  const std::unique_ptr<ImportSource> source = OpenFolderSource(disk.path);
+  const StatusOr<bool> awaits_import = AwaitsImport(*source, UnixTimeUs());
+  const bool is_of_interest =
+      awaits_import.value_or(true) || HasResponses(*source, UnixTimeUs()).value_or(true);
+  if (!is_of_interest) return std::nullopt;
+  return EarlierFolder{disk, awaits_import};
+}
+
 void LogUnimportedFolders(const FolderDisk& own) {
   DiskCalls calls(2 * FolderDisk::kProbePatienceUs);
   calls.Post([own] {
@@ -75,7 +87,7 @@ StatusOr<bool> CheckNodeFolders(const std::string& disk, uint16_t port) {
     KV_ASSIGN_OR_RETURN(const bool awaits_import, AwaitsImport(*source, UnixTimeUs()));
     if (awaits_import) return NeedsImport("this node's folder " + folder, folder);
     KV_ASSIGN_OR_RETURN(const std::vector<ListedRecord> records, source->ListNames());
-    has_texts |= !std::ranges::all_of(records, &Record::is_tombstone);
+    has_texts |= std::ranges::any_of(records, &ListedRecord::is_text);
   }
   return has_texts;
 }

@@ -4,6 +4,7 @@
 #include <filesystem>
 #include <set>
 
+#include "io/dns_watch.h"
 #include "io/file_lock.h"
 #include "io/home_path.h"
 #include "io/kept_files.h"
@@ -15,6 +16,14 @@ namespace {
 
 // A node may have missed a clear that the others got, so all nodes are one place.
 constexpr const char* kPlaceOfNodes = "nodes";
+
+// `remote` is a value of --kv-remote. etcd lists only storage nodes.
+bool NamesStorageNodes(const std::string& remote) {
+  return std::ranges::any_of(SplitUrls(remote), [](const std::string& url) {
+    const std::string_view scheme = SchemeOf(WithoutDnsPrefix(url).value_or(url));
+    return scheme == "node" || scheme == "etcd" || scheme == "etcds";
+  });
+}
 
 bool FolderHas(const std::string& folder, const char* name) {
   std::error_code ignored;
@@ -45,9 +54,7 @@ class ImportPlanner {
     plan_.key = stores_.key;
     KV_ASSIGN_OR_RETURN(const ResponsePlace place, PrepareResponsePlace(stores_));
     KV_RETURN_IF_ERROR(NameTarget(place));
-    const bool has_nodes =
-        remote_.name.starts_with("etcd") || remote_.name.find("node://") != std::string::npos;
-    remote_place_ = has_nodes ? kPlaceOfNodes : OutboxOf(remote_.name);
+    remote_place_ = NamesStorageNodes(remote_.name) ? kPlaceOfNodes : OutboxOf(remote_.name);
     if (!remote_.name.empty())
       plan_.places_of_outboxes.insert(
           {{OutboxOf(remote_.name), remote_place_}, {kUnsavedOutbox, remote_place_}});

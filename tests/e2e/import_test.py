@@ -10,10 +10,12 @@ import pathlib
 import shutil
 import sqlite3
 import subprocess
+import time
 import unittest
 
 from cli_harness import ProgramTest, clean_environment, kvasir
 from server_harness import Server
+from support.fault_proxy import TcpProxy
 from support.ports import free_port
 from support.postgres_harness import Postgres
 from support.route_harness import FleetTest
@@ -43,6 +45,14 @@ def copy_to_redis(folder, redis):
         header = b" ".join([b"KVREC1", *names, b"%d" % stamp, b"%d" % expiry, kind, *filter(None, [model])])
         subprocess.run(["redis-cli", "-p", str(redis.port), "-x", "set", b"kvasir:{%s}:%s" % (names[0], kind)],
                        input=header + b"\n" + (sealed or b""), check=True, capture_output=True)
+
+
+class SlowUpload(TcpProxy):
+    """2 Mbit/s."""
+
+    def passes(self, client, server, data):
+        time.sleep(len(data) / 250_000)
+        return True
 
 
 class ImportCase(FleetTest, ProgramTest):
@@ -114,6 +124,28 @@ class BothDestinations:
             self.imports(as_node(node))
         self.assertEqual(self.statuses([own, cleared, later]), [200, 404, 200])
 
+    def test_a_clear_covers_what_its_source_has_imported_however_long_the_chain(self):
+        with self.writer(self.old) as writer:
+            cleared, kept = turn(writer, cache_salt="s"), turn(writer)
+        with self.writer(unrelated := f"{self.folder}/unrelated") as writer:
+            foreign = turn(writer, cache_salt="s")
+        self.works("import", self.old, "--responses", between := f"{self.folder}/between")
+        self.works("import", between, "--responses", self.other)
+        self.imports(self.old, unrelated)
+        with self.writer(self.other) as writer:
+            writer.post("/v1/kv/clear", {"cache_salt": "s"})
+        self.imports(self.other)
+        self.assertIn("left out 1", self.imports(self.old, between, "--remove"))
+        self.assertEqual(self.statuses([cleared, foreign], query="?cache_salt=s") + self.statuses([kept]), [404, 200, 200])
+
+    def test_a_clear_covers_the_copies_that_another_source_has_imported(self):
+        with self.writer(self.old) as writer:
+            cleared = turn(writer)
+            self.works("import", self.old, "--responses", self.other)
+            writer.post("/v1/kv/clear", {"all_salts": True})
+        self.assertIn("Imported 0 responses, and left out 1", self.imports(self.old, self.other))
+        self.assertEqual(self.statuses([cleared]), [404])
+
     def test_a_text_that_is_damaged_or_under_another_key_stays_and_is_counted(self):
         secret = pathlib.Path(self.folder, "key")
         secret.write_text("5a" * 32)
@@ -180,6 +212,22 @@ class SqliteTest(BothDestinations, ImportCase):
         self.assertNotIn("no responses", self.imports(self.old, "--remove"))
         self.assertIn("no responses. Without a source, `kvasir import` lists", self.imports(self.old))
 
+    def test_the_list_has_the_default_folder_of_kv_only_with_responses(self):
+        folder = f"{self.folder}/cache/kvasir/kv"
+
+        def listed():
+            return self.works("import", env=clean_environment(XDG_CACHE_HOME=f"{self.folder}/cache")).stdout.decode()
+
+        self.assertNotIn(folder, listed())
+        with self.writer(folder) as writer:
+            self.assertNotIn(folder, listed())
+            turn(writer)
+        self.assertEqual(listed(), f"{folder}: has responses or erasures to import\n")
+        self.imports(folder)
+        self.assertEqual(listed(), f"{folder}: nothing to import\n")
+        self.imports(folder, "--remove")
+        self.assertNotIn(folder, listed())
+
     def test_mistakes_are_refused_and_change_nothing(self):
         writer = self.writer(self.old)
         turn(writer)
@@ -243,6 +291,22 @@ class PostgresTest(BothDestinations, ImportCase):
         self.postgres.sql("postgres", "DROP DATABASE IF EXISTS new WITH (FORCE)")
         self.postgres.sql("postgres", "CREATE DATABASE new OWNER kvasir")
         self.place = ("--responses", self.postgres.url("new"))
+
+    def test_an_upload_may_take_longer_than_a_request_may(self):
+        with self.writer(self.old) as writer:
+            large = turn(writer, metadata={"a": "x" * 1_500_000})
+        with SlowUpload(self.postgres.port) as link:
+            self.works("import", self.old, "--responses", self.postgres.url("new", port=link.port))
+        self.assertEqual(self.statuses([large]), [200])
+
+    def test_a_role_that_suffices_only_for_a_server_is_told_who_must_import(self):
+        with self.writer(self.old) as writer:
+            turn(writer)
+        self.imports(self.old)
+        self.postgres.sql("new", "REASSIGN OWNED BY kvasir TO admin; GRANT ALL ON kvasir_responses, kvasir_shares, kvasir_store TO kvasir")
+        self.assertIn("as the owner of Kvasir's tables", self.imports(self.old, code=2))
+        self.postgres.sql("new", "DROP TABLE kvasir_imports")
+        self.assertIn("as the owner of Kvasir's tables", self.imports(self.old, code=2))
 
     def test_a_clear_that_waits_for_the_destination_is_applied_first(self):
         with self.writer(self.old) as writer:

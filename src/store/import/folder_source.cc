@@ -1,6 +1,9 @@
 // The ImportSource for the database in one folder.
 #include <unistd.h>
 
+#include <algorithm>
+#include <iterator>
+
 #include "io/kept_files.h"
 #include "io/save_file.h"
 #include "io/text_file.h"
@@ -21,11 +24,23 @@ class FolderSource final : public ImportSource {
     KV_ASSIGN_OR_RETURN(std::vector<std::string> outboxes, table_.Outboxes());
     outboxes.emplace_back();
     for (const std::string& outbox : outboxes) {
-      KV_ASSIGN_OR_RETURN(std::vector<Record> records, table_.List(outbox));
-      for (Record& record : records) listed.push_back({std::move(record), outbox});
+      KV_ASSIGN_OR_RETURN(std::vector<ListedRecord> records, table_.List(outbox));
+      std::ranges::move(records, std::back_inserter(listed));
     }
-    for (const Record& noted : NotedErasures(folder_)) listed.push_back({noted, kUnsavedOutbox});
+    for (const Record& noted : NotedErasures(folder_))
+      listed.push_back({.header = noted, .outbox = kUnsavedOutbox});
     return listed;
+  }
+
+  StatusOr<ImportLedger> ReadLedger() override {
+    ImportLedger ledger;
+    RecordDatabase database(disk_);
+    KV_ASSIGN_OR_RETURN(const int64_t has_table,
+                        database.Read("SELECT 1 FROM sqlite_master WHERE name = 'imports'"));
+    if (has_table == 0) return ledger;
+    const auto add = [&](const auto& row) { ledger[row.Bytes(0)].push_back(row.Bytes(1)); };
+    KV_RETURN_IF_ERROR(database.Read("SELECT place, header FROM imports", {}, add).status());
+    return ledger;
   }
 
   StatusOr<std::vector<Record>> Read(std::span<const std::string> names) override {
@@ -45,7 +60,8 @@ class FolderSource final : public ImportSource {
 
  private:
   const std::string folder_;
-  RecordTable table_{{{folder_, FolderDisk::kUnknownDevice}, /*max_bytes=*/0}};
+  const FolderDisk disk_ = {folder_, FolderDisk::kUnknownDevice};
+  RecordTable table_{{disk_, /*max_bytes=*/0}};
 };
 
 }  // namespace

@@ -10,15 +10,16 @@ namespace kvasir {
 namespace {
 
 // A later clear has the name of the earlier one.
-std::string LineInMark(const Record& record) {
-  return record.is_tombstone() ? fmt::format("{} {}", record.name, record.stamp) : record.name;
+std::string LineInMark(const ListedRecord& record) {
+  const Record& header = record.header;
+  return record.is_text ? header.name : fmt::format("{} {}", header.name, header.stamp);
 }
 
 }  // namespace
 
 std::string MarkOf(const MarkHead& head, std::span<const ListedRecord> records) {
   std::string mark = fmt::format("{} {}\n", head.target, head.place);
-  for (const Record& record : records) mark += LineInMark(record) + "\n";
+  for (const ListedRecord& record : records) mark += LineInMark(record) + "\n";
   return mark;
 }
 
@@ -34,8 +35,19 @@ StatusOr<bool> AwaitsImport(ImportSource& source, TimeUs now) {
   const std::vector<std::string_view> lines = TrimmedLines(mark);
   const std::set<std::string_view> known(lines.begin(), lines.end());
   return std::ranges::any_of(records, [&](const ListedRecord& record) {
-    const bool counts = record.is_reason_to_import() || (!mark.empty() && !record.is_note());
-    return counts && record.expires_at > now && !known.contains(LineInMark(record));
+    const bool counts = IsReasonToImport(record) || (!mark.empty() && !record.header.is_note());
+    return counts && record.header.expires_at > now && !known.contains(LineInMark(record));
+  });
+}
+
+StatusOr<bool> HasResponses(ImportSource& source, TimeUs now) {
+  KV_ASSIGN_OR_RETURN(const std::vector<ListedRecord> records, source.List());
+  RecordsByName tombstones;
+  for (const ListedRecord& record : records) {
+    if (!record.is_text) KeepLatest(record.header, &tombstones);
+  }
+  return std::ranges::any_of(records, [&](const ListedRecord& record) {
+    return record.is_text && record.header.expires_at > now && !IsErased(record.header, tombstones);
   });
 }
 

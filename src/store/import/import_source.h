@@ -17,20 +17,16 @@
 #include <vector>
 
 #include "base/status.h"
-#include "store/records/record.h"
+#include "store/import/import_ledger.h"
+#include "store/records/listed_record.h"
 #include "store/redis/resp_peer.h"
 
 namespace kvasir {
 
-// A record without its content. In a text, the field `sealed` has the content's size in decimal
-// digits, in place of the encrypted content.
-struct ListedRecord : Record {
-  // Identifies the remote store to which the record must still be sent; empty if there is none.
-  std::string outbox;
-
-  // True for a text, and for a tombstone that has not reached its store.
-  bool is_reason_to_import() const { return !is_tombstone() || !outbox.empty(); }
-};
+// True for a text, and for a tombstone that has not reached its store.
+inline bool IsReasonToImport(const ListedRecord& record) {
+  return record.is_text || !record.outbox.empty();
+}
 
 // The outbox of a tombstone that a full disk has kept out of the database, so that it is only a
 // file (store/records/erasure_notes.h). It applies both to its folder and to the server's remote
@@ -55,7 +51,10 @@ class ImportSource {
   virtual StatusOr<std::vector<ListedRecord>> List() = 0;
   // As List, but a text may lack all fields other than its name. That can be much faster.
   virtual StatusOr<std::vector<ListedRecord>> ListNames() { return List(); }
-  // Reads the texts with these names, and leaves out those that have gone meanwhile.
+  // The ledger of the imports whose target this source has been.
+  virtual StatusOr<ImportLedger> ReadLedger() = 0;
+  // Reads the texts with these names, and leaves out those that have gone meanwhile. A damaged one
+  // may lack all fields other than its name.
   virtual StatusOr<std::vector<Record>> Read(std::span<const std::string> names) = 0;
   // Deletes these texts from the source, and leaves no tombstones for them.
   virtual Status Remove(std::span<const Record> texts) = 0;
@@ -81,6 +80,9 @@ MarkHead HeadOfMark(const std::string& mark);
 // After a first import, every new tombstone counts too, because it may erase a text that was
 // copied.
 StatusOr<bool> AwaitsImport(ImportSource& source, TimeUs now);
+
+// Whether the source has a text that is neither expired nor erased.
+StatusOr<bool> HasResponses(ImportSource& source, TimeUs now);
 
 }  // namespace kvasir
 

@@ -1,10 +1,8 @@
 // ImportTarget: the database into which `kvasir import` copies stored responses. Servers may use it
 // meanwhile.
 //
-// A *text* is a stored response, and a *tombstone* records an erasure (store/records/record.h). A
-// *clear* is a tombstone for all earlier texts of a client, but it must erase only those from its
-// own source. So the target also keeps a *ledger*, which lists the texts and clears of each source.
-// That works even if a text and its clear are imported in different runs.
+// A *text* is a stored response, and a *tombstone* records an erasure (store/records/record.h).
+// Beside those, the target keeps a *ledger* of what it has imported (import_ledger.h).
 // Thread: one; calls wait for disk and network.
 #ifndef KVASIR_STORE_IMPORT_IMPORT_TARGET_H_
 #define KVASIR_STORE_IMPORT_IMPORT_TARGET_H_
@@ -25,7 +23,7 @@ class ImportTarget {
   virtual ~ImportTarget() = default;
 
   // Adds texts and clears to the ledger of `place`, the id of the store from which they come
-  // (response_import.h). Each header is Record::Encode of a ListedRecord, which has no content.
+  // (response_import.h). Each header is from EncodeLedgerRow.
   virtual Status AddToLedger(const std::string& place, std::span<const std::string> headers) = 0;
   // Returns the headers that this and earlier imports have added for `place`.
   // REQUIRES: AddToLedger has succeeded.

@@ -37,6 +37,13 @@ BEGIN
 END $$;
 END $schema$)sql";
 
+// Needs the privileges of an import, and changes nothing.
+constexpr const char* kTryLedger =
+    "INSERT INTO kvasir_imports SELECT * FROM kvasir_imports LIMIT 0";
+
+constexpr const char* kAddToLedger = R"sql(
+INSERT INTO kvasir_imports SELECT $1, unnest(string_to_array($2, ',')) ON CONFLICT DO NOTHING)sql";
+
 constexpr const char* kRemoveImported = R"sql(
 SELECT bool_and(is_done)::text
 FROM unnest(string_to_array($1, E'\n')) line, string_to_array(line, ' ') f,
@@ -45,6 +52,17 @@ FROM unnest(string_to_array($1, E'\n')) line, string_to_array(line, ' ') f,
 constexpr const char* kFindImported = R"sql(
 SELECT name, scope, owner, account, kvasir_us(stamp)::text, sealed FROM kvasir_responses
 WHERE name = ANY (string_to_array($1, ',')))sql";
+
+// A request's limits would include the time in which a batch crosses a slow link. So an import's
+// statement may run for as long as its rows arrive, and the reply may begin later by the time that
+// the upload takes at 256 kbit/s. Only the wait for a lock keeps its usual limit.
+PostgresDatabase::Limits ImportLimits(size_t sent_bytes) {
+  constexpr size_t kMinBytesPerMs = 32;
+  constexpr PostgresDatabase::Limits kUsual = PostgresConnection::kUsualLimits;
+  return {.statement_ms = 0,
+          .lock_ms = kUsual.statement_ms,
+          .silence_ms = kUsual.silence_ms + static_cast<int64_t>(sent_bytes / kMinBytesPerMs)};
+}
 
 std::string NamesOfRow(const Record& record) {
   return fmt::format("{} {} {} {} {}", record.name, record.scope, record.owner, record.account,
@@ -56,21 +74,24 @@ class PostgresTarget final : public ImportTarget {
   explicit PostgresTarget(const PostgresRecords::Options& options)
       : codec_(options.key), database_(options.url, options.address) {}
 
-  Status Prepare() { return database_.Write(kPostgresImportSchema, {}).status(); }
+  // A role that suffices for a server may neither create the ledger nor use another role's.
+  Status Prepare() {
+    Status status = database_.Write(kPostgresImportSchema, {}).status();
+    if (status.ok()) status = database_.Write(kTryLedger, {}).status();
+    if (!absl::IsPermissionDenied(status)) return status;
+    return MakeStatus(status.code(), "{}; run the import as the owner of Kvasir's tables",
+                      MessageOf(status));
+  }
 
   Status AddToLedger(const std::string& place, std::span<const std::string> headers) override {
-    return database_
-        .Write(
-            "INSERT INTO kvasir_imports SELECT $1, unnest(string_to_array($2, ',')) ON CONFLICT DO "
-            "NOTHING",
-            {place, fmt::format("{}", fmt::join(headers, ","))})
-        .status();
+    const std::string batch = fmt::format("{}", fmt::join(headers, ","));
+    return database_.Write(kAddToLedger, {place, batch}, ImportLimits(batch.size())).status();
   }
 
   StatusOr<std::vector<std::string>> ReadLedger(const std::string& place) override {
-    KV_ASSIGN_OR_RETURN(
-        PostgresDatabase::Rows rows,
-        database_.Query("SELECT header FROM kvasir_imports WHERE place = $1", {place}));
+    KV_ASSIGN_OR_RETURN(PostgresDatabase::Rows rows,
+                        database_.Query("SELECT header FROM kvasir_imports WHERE place = $1",
+                                        {place}, ImportLimits(place.size())));
     std::vector<std::string> headers;
     for (std::vector<std::string>& row : rows) headers.push_back(std::move(row[0]));
     return headers;
@@ -83,7 +104,7 @@ class PostgresTarget final : public ImportTarget {
     const std::string batch = fmt::format("{}", fmt::join(lines, "\n"));
     for (bool is_done = false; !is_done;) {
       KV_ASSIGN_OR_RETURN(const PostgresDatabase::Rows rows,
-                          database_.Write(kRemoveImported, {batch}));
+                          database_.Write(kRemoveImported, {batch}, ImportLimits(batch.size())));
       is_done = rows[0][0] != "false";
     }
     return OkStatus();
@@ -102,13 +123,15 @@ class PostgresTarget final : public ImportTarget {
       sealed += row.sealed;
     }
     const std::string lines = fmt::format("{}", fmt::join(headers, "\n"));
-    return database_.Write("SELECT FROM kvasir_import($1, $2)", {lines, sealed}).status();
+    const PostgresDatabase::Limits limits = ImportLimits(lines.size() + sealed.size());
+    return database_.Write("SELECT FROM kvasir_import($1, $2)", {lines, sealed}, limits).status();
   }
 
   StatusOr<std::vector<Record>> Find(const RecordQuery& query) override {
     const std::string names =
         fmt::format("{},{}", fmt::join(query.texts, ","), fmt::join(query.tombstones, ","));
-    KV_ASSIGN_OR_RETURN(PostgresDatabase::Rows rows, database_.Query(kFindImported, {names}));
+    KV_ASSIGN_OR_RETURN(PostgresDatabase::Rows rows,
+                        database_.Query(kFindImported, {names}, ImportLimits(names.size())));
     std::vector<Record> found;
     for (std::vector<std::string>& row : rows) {
       const TimeUs stamp = row[5].empty() ? ParseRecordTime(row[4]).value_or(0) : 0;
@@ -128,7 +151,7 @@ StatusOr<std::unique_ptr<ImportTarget>> OpenPostgresTarget(
     const PostgresRecords::Options& options) {
   KV_RETURN_IF_ERROR(PostgresRecords(options).CheckAccess());  // It also sets the quota.
   auto target = std::make_unique<PostgresTarget>(options);
-  KV_RETURN_IF_ERROR(WithPrefix(target->Prepare(), "cannot create the table kvasir_imports"));
+  KV_RETURN_IF_ERROR(WithPrefix(target->Prepare(), "cannot use the table kvasir_imports"));
   return target;
 }
 

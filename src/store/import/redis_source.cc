@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <set>
+#include <utility>
 
 #include "store/import/import_source.h"
 
@@ -16,8 +17,8 @@ std::string RedisRecordKey(std::string_view name, std::string_view kind) {
   return fmt::format("{}{}}}:{}", kRecordKeyStart, name, kind);
 }
 
-// Stands for a text that was not read, or whose header is damaged.
-Record UnreadText(const std::string& name) { return {name, "", "", "", 0, kNever, "?"}; }
+// For a text that was not read, or whose header is damaged.
+Record UnknownHeader(const std::string& name) { return {name, "", "", "", 0, kNever}; }
 
 class RedisSource final : public ImportSource {
  public:
@@ -25,6 +26,8 @@ class RedisSource final : public ImportSource {
 
   StatusOr<std::vector<ListedRecord>> List() override { return ListKeys(/*reads_texts=*/true); }
   StatusOr<std::vector<ListedRecord>> ListNames() override { return ListKeys(false); }
+
+  StatusOr<ImportLedger> ReadLedger() override { return ImportLedger(); }  // It is never a target.
 
   StatusOr<std::vector<Record>> Read(std::span<const std::string> names) override {
     return Get(names, "text");
@@ -96,10 +99,11 @@ class RedisSource final : public ImportSource {
     std::vector<Record> records;
     for (size_t i = 0; i < calls.size(); ++i) {
       const std::optional<Record> record = Record::Decode(calls[i].reply.text);
-      if (record.has_value() && record->name == names[i]) {
+      if (record.has_value() && record->name == names[i] &&
+          record->is_tombstone() == (kind == "tombstone")) {
         records.push_back(*record);
       } else if (kind == "text" && calls[i].reply.type != RespReply::Type::kNothing) {
-        records.push_back(UnreadText(names[i]));
+        records.push_back(UnknownHeader(names[i]));
       }
     }
     return records;
@@ -114,7 +118,7 @@ class RedisSource final : public ImportSource {
         const std::string name = key.substr(kRecordKeyStart.size(), kRecordNameDigits);
         if (key != RedisRecordKey(name, kind)) continue;
         if (kind == "text" && !reads_texts) {
-          listed.push_back({UnreadText(name), ""});
+          listed.push_back({.header = UnknownHeader(name), .is_text = true});
         } else {
           unread.push_back(name);
         }
@@ -122,8 +126,8 @@ class RedisSource final : public ImportSource {
       for (const std::span<const std::string> names : InBatches(unread)) {
         KV_ASSIGN_OR_RETURN(std::vector<Record> records, Get(names, kind));
         for (Record& record : records) {
-          if (!record.is_tombstone()) record.sealed = std::to_string(record.sealed.size());
-          listed.push_back({record, ""});
+          const uint64_t bytes = std::exchange(record.sealed, {}).size();
+          listed.push_back({.header = record, .is_text = kind == "text", .bytes = bytes});
         }
       }
     }

@@ -4,7 +4,6 @@
 #include <set>
 #include <utility>
 
-#include "base/strings.h"
 #include "io/log.h"
 #include "store/records/record_codec.h"
 
@@ -17,14 +16,14 @@ constexpr uint64_t kTextsPerLine = 5000;  // Of progress.
 enum class Outcome : uint8_t { kUnreadable, kWithoutRoom, kErased, kImported };
 
 bool HasSoundHeader(Record record) {
-  if (!record.is_tombstone()) record.sealed = "?";
+  record.sealed.clear();
   return Record::Decode(record.Encode()).has_value();
 }
 
-Record DeletionOf(Record text, TimeUs now) {
-  text.sealed.clear();
-  text.expires_at = std::max(text.expires_at, now + kTombstoneLifeUs);
-  return text;
+Record DeletionOf(const ListedRecord& text, TimeUs now) {
+  Record tombstone = text.header;
+  tombstone.expires_at = std::max(tombstone.expires_at, now + kTombstoneLifeUs);
+  return tombstone;
 }
 
 class ResponseImport {
@@ -35,7 +34,7 @@ class ResponseImport {
     for (const ImportPlan::Source& source : plan_.sources)
       KV_RETURN_IF_ERROR(WithPrefix(List(source), source.address));
     if (text_count_ >= kTextsPerLine) LogLine(fmt::format("0 of {} responses", text_count_));
-    for (auto& [place, headers] : headers_by_place_) {
+    for (auto& [place, headers] : ledger_) {
       std::ranges::sort(headers);  // A batch then writes few pages of the ledger's index.
       KV_RETURN_IF_ERROR(ApplyClears(place, headers));
     }
@@ -59,8 +58,8 @@ class ResponseImport {
     MarkHead head;
     bool is_marked;
     std::vector<ListedRecord> records;
-    std::vector<Record> texts = {};  // The live ones.
-    std::vector<Record> expired_texts = {};
+    std::vector<ListedRecord> texts = {};    // The live ones.
+    std::vector<Record> expired_texts = {};  // Their headers.
   };
 
   Status List(const ImportPlan::Source& source) {
@@ -80,16 +79,17 @@ class ResponseImport {
       head.place = codec_.Name("place", fmt::format("{} {}", now_, source.address));
     Listing listing = {source, {plan_.target_place, head.place}, !mark.empty(), std::move(records)};
     for (const ListedRecord& record : listing.records) {
-      const bool has_expired = record.expires_at <= now_;
-      if (has_expired && !record.is_tombstone()) listing.expired_texts.push_back(record);
+      const Record& header = record.header;
+      const bool has_expired = header.expires_at <= now_;
+      if (has_expired && record.is_text) listing.expired_texts.push_back(header);
       if (has_expired || (!source.gives_texts && record.outbox.empty())) continue;
-      if (!record.is_tombstone()) listing.texts.push_back(record);
-      if (HasSoundHeader(record) && !record.is_note()) KV_RETURN_IF_ERROR(File(listing, record));
+      if (record.is_text) listing.texts.push_back(record);
+      if (HasSoundHeader(header) && !header.is_note()) KV_RETURN_IF_ERROR(File(listing, record));
     }
     if (!source.gives_texts) return OkStatus();
+    KV_RETURN_IF_ERROR(InheritLedger(listing));
     // A mark without records lifts no refusal, but fixes target and place for a repeated import.
-    if (!listing.is_marked &&
-        std::ranges::any_of(listing.records, &ListedRecord::is_reason_to_import)) {
+    if (!listing.is_marked && std::ranges::any_of(listing.records, IsReasonToImport)) {
       listing.is_marked = true;
       KV_RETURN_IF_ERROR(Mark(listing, {}));
     }
@@ -100,8 +100,8 @@ class ResponseImport {
 
   // Files a record under its places, or among the erasures for the target.
   Status File(const Listing& listing, const ListedRecord& record) {
-    if (record.is_tombstone() && record.cleared().empty()) {
-      KeepLatest(record, &erasures_);
+    if (record.is_deletion()) {
+      KeepLatest(record.header, &erasures_);
       return OkStatus();
     }
     std::vector<std::string> places = {listing.head.place};
@@ -109,16 +109,33 @@ class ResponseImport {
       places.push_back(plan_.places_of_outboxes.at(record.outbox));
     } else if (listing.source.waits_for_postgres) {
       places.push_back(record.outbox);
-    } else if (record.is_tombstone() && !record.outbox.empty() && record.outbox != kUnsavedOutbox) {
+    } else if (!record.is_text && !record.outbox.empty() && record.outbox != kUnsavedOutbox) {
       return InvalidArgument(
           "a clear waits here for a store; give --kv-remote exactly as this folder's server had "
           "it, so that the clear reaches the right texts");
     }
-    for (const std::string& place : places) {
-      if (place != plan_.target_place) {
-        headers_by_place_[place].push_back(record.Encode());
-      } else if (record.is_tombstone()) {
-        KeepLatest(record, &erasures_);
+    for (const std::string& place : places) FileUnder(place, record);
+    return OkStatus();
+  }
+
+  void FileUnder(const std::string& place, const ListedRecord& record) {
+    if (place != plan_.target_place) {
+      ledger_[place].push_back(EncodeLedgerRow(record));
+    } else if (!record.is_text) {
+      KeepLatest(record.header, &erasures_);
+    }
+  }
+
+  // A text that the source has imported may still be in its first place, although a clear of the
+  // source has erased it, or the other way round. So it belongs to both places. Its expiry in the
+  // ledger does not count, because either copy may have been renewed since.
+  Status InheritLedger(const Listing& listing) {
+    KV_ASSIGN_OR_RETURN(const ImportLedger inherited, listing.source.records->ReadLedger());
+    for (const auto& [place, rows] : inherited) {
+      for (const std::string& row : rows) {
+        KV_ASSIGN_OR_RETURN(const ListedRecord record, DecodeLedgerRow(row));
+        FileUnder(place, record);
+        if (record.is_text) FileUnder(listing.head.place, record);
       }
     }
     return OkStatus();
@@ -130,20 +147,18 @@ class ResponseImport {
     for (const auto batch : InBatches(headers))
       KV_RETURN_IF_ERROR(plan_.target->AddToLedger(place, batch));
     KV_ASSIGN_OR_RETURN(const std::vector<std::string> ledger, plan_.target->ReadLedger(place));
-    std::vector<Record> texts;
+    std::vector<ListedRecord> texts;
     RecordsByName clears;
-    for (const std::string& header : ledger) {
-      const std::optional<Record> record = Record::Decode(header);
-      if (!record.has_value())
-        return Internal("a row of the table of imports is damaged; delete it");
-      if (record->is_tombstone()) {
-        KeepLatest(*record, &clears);
+    for (const std::string& row : ledger) {
+      KV_ASSIGN_OR_RETURN(ListedRecord record, DecodeLedgerRow(row));
+      if (record.is_text) {
+        texts.push_back(std::move(record));
       } else {
-        texts.push_back(*record);
+        KeepLatest(record.header, &clears);
       }
     }
-    for (const Record& text : texts) {
-      if (IsErased(text, clears)) KeepLatest(DeletionOf(text, now_), &erasures_);
+    for (const ListedRecord& text : texts) {
+      if (IsErased(text.header, clears)) KeepLatest(DeletionOf(text, now_), &erasures_);
     }
     return OkStatus();
   }
@@ -154,12 +169,12 @@ class ResponseImport {
     constexpr size_t kBatchCount = 256;
     std::vector<std::string> names;
     uint64_t bytes = 0;
-    for (const Record& text : listing.texts) {
-      if (IsErased(text, erasures_)) {
-        Note(text, Outcome::kErased);
+    for (const ListedRecord& text : listing.texts) {
+      if (IsErased(text.header, erasures_)) {
+        Note(text.header, Outcome::kErased);
       } else {
-        names.push_back(text.name);
-        bytes += ParseNumber<uint64_t>(text.sealed).value_or(0);
+        names.push_back(text.header.name);
+        bytes += text.bytes;
       }
       if (names.size() == kBatchCount || bytes >= kBatchBytes) {
         KV_RETURN_IF_ERROR(CopyBatch(listing.source, std::exchange(names, {})));
@@ -212,10 +227,10 @@ class ResponseImport {
 
   Status RemoveTexts(const Listing& listing) {
     std::vector<Record> removable = listing.expired_texts;
-    for (const Record& text : listing.texts) {
-      const auto outcome = outcomes_.find(text.name);
+    for (const ListedRecord& text : listing.texts) {
+      const auto outcome = outcomes_.find(text.header.name);
       if (outcome != outcomes_.end() && outcome->second >= Outcome::kErased)
-        removable.push_back(text);
+        removable.push_back(text.header);
     }
     for (const auto batch : InBatches(removable))
       KV_RETURN_IF_ERROR(listing.source.records->Remove(batch));
@@ -235,7 +250,7 @@ class ResponseImport {
   const TimeUs now_;
   const RecordCodec codec_{plan_.key};
   std::vector<Listing> listings_;
-  std::map<std::string, std::vector<std::string>> headers_by_place_;
+  ImportLedger ledger_;                      // The rows that this run adds to the target's.
   RecordsByName erasures_;                   // Those that hold for the target.
   std::map<std::string, Outcome> outcomes_;  // By name.
   uint64_t text_count_ = 0;

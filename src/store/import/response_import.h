@@ -6,7 +6,8 @@
 //
 // A *place* is one store that servers have used: a folder, a Redis, or all storage nodes together.
 // A record belongs to the place of its source. If it is in an *outbox*, where a server has queued
-// it for a remote store, it also belongs to the place of that store.
+// it for a remote store, it also belongs to the place of that store. A text that was
+// imported into its source also belongs to all its earlier places.
 // Invariant: the deletion of one response erases it in all places, but the clear of a client's
 //            responses erases only those of its own places.
 // Thread:    one, which must have SIGPIPE ignored. Design: docs/dev/RECORDS.md.
@@ -44,7 +45,7 @@ struct ImportPlan {
   std::unique_ptr<ImportTarget> target;
   std::string target_address;  // For messages.
   // The id of the target as a place. The marks name it, and records of this place need no ledger
-  // (import_target.h).
+  // (import_ledger.h).
   std::string target_place;
   bool is_target_shared = false;  // The target is PostgreSQL, which all servers of a fleet can use.
   // Maps each known outbox for a --kv-remote (ListedRecord::outbox) to the id of that store's

@@ -16,7 +16,6 @@
 namespace kvasir {
 namespace {
 
-constexpr int kPostgresSilenceMs = 5'000;
 constexpr std::array<std::pair<const char*, const char*>, 7> kPostgresAddressVariables = {
     {{"host", "PGHOST"},
      {"hostaddr", "PGHOSTADDR"},
@@ -155,7 +154,7 @@ StatusOr<PostgresConnection::Rows> PostgresConnection::Run(const char* sql, Valu
                            "set_config('lock_timeout', $2, true) IS NULL",
                            {limits.statement_ms, limits.lock_ms}) &&
                        Send(sql, values) && PQpipelineSync(connection_) == 1;
-  return is_sent ? Receive() : BrokenConnection(connection_);
+  return is_sent ? Receive(limits.silence_ms) : BrokenConnection(connection_);
 }
 
 bool PostgresConnection::Send(const char* sql, Values values) {
@@ -176,11 +175,11 @@ bool PostgresConnection::Send(const char* sql, Values values) {
 }
 
 // The rows arrive before the commit, so they count only once the server is ready again.
-StatusOr<PostgresConnection::Rows> PostgresConnection::Receive() {
+StatusOr<PostgresConnection::Rows> PostgresConnection::Receive(int64_t silence_ms) {
   Rows rows;
   Status status;
   while (true) {
-    KV_RETURN_IF_ERROR(AwaitResult());
+    KV_RETURN_IF_ERROR(AwaitResult(silence_ms));
     const std::unique_ptr<PGresult, void (*)(PGresult*)> result(PQgetResult(connection_), PQclear);
     if (result == nullptr && PQstatus(connection_) != CONNECTION_OK)
       return BrokenConnection(connection_);
@@ -200,16 +199,15 @@ StatusOr<PostgresConnection::Rows> PostgresConnection::Receive() {
   return rows;
 }
 
-Status PostgresConnection::AwaitResult() {
+Status PostgresConnection::AwaitResult(int64_t silence_ms) {
   while (PQisBusy(connection_) == 1) {
     const int unsent = PQflush(connection_);
     if (unsent < 0) return BrokenConnection(connection_);
     if (PQisBusy(connection_) == 0) break;  // Flushing may have read the reply.
     pollfd socket = {PQsocket(connection_), POLLIN, 0};
     if (unsent == 1) socket.events |= POLLOUT;
-    if (::poll(&socket, 1, kPostgresSilenceMs) == 0) {
-      return MakeStatus(StatusCode::kDeadlineExceeded, "no answer within {} s",
-                        kPostgresSilenceMs / 1000);
+    if (::poll(&socket, 1, static_cast<int>(silence_ms)) == 0) {
+      return MakeStatus(StatusCode::kDeadlineExceeded, "no answer within {} s", silence_ms / 1000);
     }
     if (PQconsumeInput(connection_) == 0) return BrokenConnection(connection_);
   }

@@ -40,9 +40,9 @@ class PostgresConnection {
   struct Limits {
     int64_t statement_ms;
     int64_t lock_ms;
+    int64_t silence_ms;  // How long this side waits while nothing arrives.
   };
-  // This side waits for 5 s, so the database must give up a little earlier.
-  static constexpr Limits kUsualLimits = {.statement_ms = 4'500, .lock_ms = 0};
+  static constexpr Limits kUsualLimits = {.statement_ms = 4'500, .lock_ms = 0, .silence_ms = 5'000};
 
   Status Open();  // After a failure, the caller must Close.
   void Close();
@@ -68,8 +68,8 @@ class PostgresConnection {
 
  private:
   bool Send(const char* sql, Values values);
-  StatusOr<Rows> Receive();
-  Status AwaitResult();
+  StatusOr<Rows> Receive(int64_t silence_ms);
+  Status AwaitResult(int64_t silence_ms);
 
   const std::string url_;
   pg_conn* connection_ = nullptr;

@@ -64,7 +64,8 @@ Status PostgresDatabase::InstallSchema() {
                   may_create_, kPostgresTables, kPostgresFunctions);
   // The migration of a large table goes on after this side has stopped waiting.
   const Status status =
-      connection_.Run(block.c_str(), {}, {.statement_ms = 0, .lock_ms = 4'000}).status();
+      connection_.Run(block.c_str(), {}, {.statement_ms = 0, .lock_ms = 4'000, .silence_ms = 5'000})
+          .status();
   if (status.ok()) is_new_ = std::exchange(may_create_, false);
   if (may_create_) return WithPrefix(status, "cannot create Kvasir's tables");
   if (absl::IsPermissionDenied(status))
@@ -72,15 +73,16 @@ Status PostgresDatabase::InstallSchema() {
   return WithPrefix(status, "cannot migrate Kvasir's tables");
 }
 
-StatusOr<PostgresDatabase::Rows> PostgresDatabase::Query(const char* sql, Values values) {
+StatusOr<PostgresDatabase::Rows> PostgresDatabase::Query(const char* sql, Values values,
+                                                         Limits limits) {
   if (pause_.Lasts(SteadyClock().Now())) return MakeStatus(StatusCode::kUnavailable, problem());
   StatusOr<Rows> rows = MakeStatus(StatusCode::kUnavailable, "");
-  if (connection_.is_open()) rows = connection_.Run(sql, values);
+  if (connection_.is_open()) rows = connection_.Run(sql, values, limits);
   // The connection may have broken long ago, or a restore may have brought the tables of 0.5.0.
   if (absl::IsUnavailable(rows.status()) || absl::IsInternal(rows.status())) {
     Status status = connection_.Open();
     if (status.ok()) status = PrepareTables();
-    rows = status.ok() ? connection_.Run(sql, values) : status;
+    rows = status.ok() ? connection_.Run(sql, values, limits) : status;
   }
   if (!rows.ok()) {
     connection_.Close();
@@ -92,9 +94,9 @@ StatusOr<PostgresDatabase::Rows> PostgresDatabase::Query(const char* sql, Values
   return rows;
 }
 
-StatusOr<PostgresDatabase::Rows> PostgresDatabase::Write(const char* sql, Values values) {
+StatusOr<PostgresDatabase::Rows> PostgresDatabase::Write(const char* sql, Values values,
+                                                         Limits limits) {
   if (!connection_.is_open()) KV_RETURN_IF_ERROR(Query("SELECT").status());
-  PostgresConnection::Limits limits = PostgresConnection::kUsualLimits;
   // Reads share the connection, and must not wait behind one blocked write after another.
   if (refuses_writes()) limits.lock_ms = 200;
   StatusOr<Rows> rows = connection_.Run(sql, values, limits);

@@ -21,6 +21,7 @@ class PostgresDatabase {
  public:
   using Rows = PostgresConnection::Rows;
   using Values = PostgresConnection::Values;
+  using Limits = PostgresConnection::Limits;
 
   // `address` is from PostgresAddress, and begins each error message.
   PostgresDatabase(std::string url, std::string address)
@@ -33,9 +34,11 @@ class PostgresDatabase {
   // For a statement that does no harm if it runs twice or late, such as a read. If the connection
   // is broken or the statement fails unexpectedly, it tries once more on a new connection. After a
   // failure, further calls fail at once for up to 2 s.
-  StatusOr<Rows> Query(const char* sql, Values values = {});
+  StatusOr<Rows> Query(const char* sql, Values values = {},
+                       Limits limits = PostgresConnection::kUsualLimits);
   // Sends the statement once. Its errors are those of PostgresConnection::Run.
-  StatusOr<Rows> Write(const char* sql, Values values);
+  StatusOr<Rows> Write(const char* sql, Values values,
+                       Limits limits = PostgresConnection::kUsualLimits);
   // Converts a `moment` of this machine's steady clock into the database's Unix time. It reads the
   // database's clock `tries` times, at least once. The result is never too early, and too late by
   // at most the shortest of those round trips.

@@ -17,7 +17,8 @@ WaitingErasures::WaitingErasures(const std::vector<RecordTable::Options>& tables
 }
 
 void WaitingErasures::Load(RecordTable& table) {
-  for (const Record& tombstone : table.List(outbox_).value_or(std::vector<Record>())) {
+  for (const ListedRecord& listed : table.List(outbox_).value_or(std::vector<ListedRecord>())) {
+    const Record& tombstone = listed.header;
     const Erasure* const held = Find(tombstone.name);
     if (held == nullptr || held->tombstone.stamp < tombstone.stamp)
       erasures_[tombstone.name] = {tombstone};

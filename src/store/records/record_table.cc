@@ -309,18 +309,23 @@ StatusOr<std::vector<Record>> RecordTable::Find(const RecordQuery& query) {
 }
 
 // It reads in pages, because other processes cannot write meanwhile.
-StatusOr<std::vector<Record>> RecordTable::List(std::string_view outbox) {
-  std::vector<Record> found;
+StatusOr<std::vector<ListedRecord>> RecordTable::List(std::string_view outbox) {
+  std::vector<ListedRecord> found;
+  const auto add = [&](const RecordRow& row) {
+    found.push_back({.header = RecordOfRow(row),
+                     .is_text = row.Number(9) == 0,
+                     .bytes = static_cast<uint64_t>(row.Number(10)),
+                     .outbox = std::string(outbox)});
+  };
   int64_t last_id = 0;
   do {
     KV_ASSIGN_OR_RETURN(
         last_id,
         database_.Read("SELECT id, name, scope, owner, account, stamp, max(expires_at, ifnull("
                        "(SELECT renewed_until FROM renewed WHERE id = records.id), 0)), model, "
-                       "iif(is_tombstone, '', bytes) "
+                       "'', is_tombstone, bytes "
                        "FROM records WHERE outbox = ? AND id > ? ORDER BY id LIMIT 4096",
-                       {outbox, last_id},
-                       [&](const RecordRow& row) { found.push_back(RecordOfRow(row)); }));
+                       {outbox, last_id}, add));
   } while (last_id != 0);
   return found;
 }

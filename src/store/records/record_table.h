@@ -26,6 +26,7 @@
 #include <utility>
 #include <vector>
 
+#include "store/records/listed_record.h"
 #include "store/records/record.h"
 #include "store/records/record_database.h"
 #include "store/records/record_numbers.h"
@@ -68,9 +69,8 @@ class RecordTable {
   // Returns the records of the query that exist, also expired ones that Expire has not removed yet.
   // Texts that a tombstone covers are left out.
   StatusOr<std::vector<Record>> Find(const RecordQuery& query);
-  // All records in an outbox, or with "" all that are in none. The contents are not read: in a
-  // text, `sealed` has only its size plus kRowBytes, in decimal digits.
-  StatusOr<std::vector<Record>> List(std::string_view outbox);
+  // All records in an outbox, or with "" all that are in none. The contents are not read.
+  StatusOr<std::vector<ListedRecord>> List(std::string_view outbox);
   // Takes the tombstone out of its outbox, unless a later one of its name has replaced it.
   Status MarkSent(const Record& tombstone);
   StatusOr<std::vector<std::string>> Outboxes();  // The names of those that are not empty.
