@@ -65,7 +65,8 @@ def serve(options: argparse.Namespace, count: int, disk: str) -> Iterator[list[S
                   for number in range(1, count)]
         ports = [stack.enter_context(slow_link(stage.port)).port if options.gigabit else stage.port for stage in stages]
         staged = ["--stages", ",".join(f"127.0.0.1:{port}" for port in ports)] if stages else []
-        server = stack.enter_context(launch(options, 0, ["serve", "--port", 0, "--kv-disk", disk, *staged, *options.serve], READY))
+        stores = ["--kv-disk", disk, "--responses", disk]
+        server = stack.enter_context(launch(options, 0, ["serve", "--port", 0, *stores, *staged, *options.serve], READY))
         yield [server, *stages]
         server.kill(signal.SIGTERM)
 

@@ -8,6 +8,7 @@ import pathlib
 import re
 import signal
 import sys
+import tempfile
 import time
 import urllib.parse
 from typing import Any
@@ -39,9 +40,10 @@ class Served(Process):
 
     def __init__(self, options: argparse.Namespace, folder: pathlib.Path, *more: object, key: str = "", **variables: str) -> None:
         self.key = key
+        self.responses = tempfile.TemporaryDirectory()  # Apart from the user's own, which a clear would erase.
         self.started_at = time.monotonic()
         super().__init__(options.kvasir, "serve", options.model, "--fast", "--reasoning", "off", "--library", str(folder),
-                         *map(str, more), env=os.environ | variables)
+                         "--responses", self.responses.name, *map(str, more), env=os.environ | variables)
 
     def __exit__(self, *_: object) -> None:
         self.kill(signal.SIGTERM)  # It then saves all its KV.

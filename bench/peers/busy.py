@@ -62,7 +62,7 @@ class Kvasir:
         options = self.options
         return Server([options.kvasir, "serve", options.model, *([options.other_model] if work == "model" else []),
                        "--api-key", USER_KEY, "--api-key", OTHER_KEY,
-                       "--kv-disk", f"{self.folder}/kv" if "disk" in stores else "off",
+                       *(["--kv-disk", f"{self.folder}/kv", "--responses", f"{self.folder}/kv"] if "disk" in stores else ["--kv-disk", "off"]),
                        *(["--kv-remote", f"node://127.0.0.1:{self.node.port}"] if "node" in stores else [])])
 
     def fields(self, work: str, client: int | None) -> Request:

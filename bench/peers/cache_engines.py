@@ -55,7 +55,7 @@ class Kvasir(Contender):
         options = self.options
         model = [options.model, "--fast"] if self.fast else [options.default_model]
         disk = tempfile.mkdtemp(dir=setup.folder) if setup.is_second else os.path.join(setup.folder, "kv")
-        command = [options.kvasir, "serve", *model, "--threads", options.threads, "--kv-disk", disk]
+        command = [options.kvasir, "serve", *model, "--threads", options.threads, "--kv-disk", disk, "--responses", disk]
         if setup.max_contexts:
             command += ["--kv-memory", setup.max_contexts * setup.context * options.token_bytes["r8" if self.fast else "f16"]]
         if setup.node:

@@ -53,7 +53,7 @@ def kvasir(options: argparse.Namespace, more: list[str], stack: contextlib.ExitS
     # Artificial text makes a model repeat itself, which n-gram drafts would exploit.
     settings: dict[str, object] = {"--speculate": "off"}
     if "--no-enable-prefix-caching" not in more:
-        settings["--kv-disk"] = stack.enter_context(tempfile.TemporaryDirectory())
+        settings["--kv-disk"] = settings["--responses"] = stack.enter_context(tempfile.TemporaryDirectory())
     if options.kv_tokens:
         settings["--kv-memory"] = kv_bytes(options)
     given = {word.partition("=")[0] for word in more}

@@ -147,7 +147,8 @@ def computed_by_kvasir(program: str, path: str, job: Job) -> int:
     with tempfile.TemporaryDirectory() as folder:
         # A tiny model computes faster than a disk loads, which no released one does. So the server is told to wait.
         serve: list[object] = [program, "serve", path, "--threads", 1, "--speculate", "off", "--ctx", job.context(), "--store-wait-ms", 20000,
-                               "--kv-memory", job.memory_bytes, "--kv-disk", f"{folder}/kv" if job.has_disk else "off", *job.options]
+                               "--kv-memory", job.memory_bytes, "--kv-disk", f"{folder}/kv" if job.has_disk else "off",
+                               "--responses", f"{folder}/responses", *job.options]
         if job.is_killed:
             return computed_despite_kills(program, serve, job, pathlib.Path(folder))
         with ready(Server(serve)) as server:

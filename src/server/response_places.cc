@@ -14,6 +14,7 @@
 #include "io/log.h"
 #include "server/earlier_folders.h"
 #include "server/flags/option_values.h"
+#include "store/import/import_source.h"
 #include "store/import/unimported_texts.h"
 #include "store/records/record_chain.h"
 
@@ -101,7 +102,35 @@ void AnnounceTable(const RecordStore::Options& options) {
   }
 }
 
+// The folder is only read, so it gets no id and no record of its mounts.
+StatusOr<bool> FolderHasResponses(const std::string& folder) {
+  const FolderDisk disk = FolderDisk::Probe(folder);
+  if (disk.is_absent()) return Internal("{}", disk.absence());
+  return HasResponses(*OpenFolderSource(folder), UnixTimeUs());
+}
+
 }  // namespace
+
+Status CheckNoResponsesAreHidden(const StoreFlags& flags) {
+  const std::string state = InStateFolder(kept_files::kResponsesFolder);
+  const std::string own = flags.UsualResponseFolder().value_or("");
+  if (flags.responses.has_value() || state.empty() || own.empty() || own == state)
+    return OkStatus();
+  const FolderDisk disk = flags.has_noted_disk() ? flags.disk_at_start : FolderDisk::Probe(own);
+  if (disk.is_absent() || !RecordTable({disk}).IsUnused()) return OkStatus();
+  const StatusOr<bool> has_responses = FolderHasResponses(state);
+  if (!has_responses.ok()) {
+    LogOnce(fmt::format(
+        "warning: {} may have stored responses, which this server neither reads nor erases: {}",
+        state, MessageOf(has_responses.status())));
+  }
+  if (!has_responses.value_or(false)) return OkStatus();
+  return InvalidArgument(
+      "--kv-disk would get a new database of stored responses, which hides those in the state "
+      "folder. To go on with them, add --responses {}; to keep this server apart from them, add "
+      "--responses {}",
+      state, own);
+}
 
 StatusOr<ResponsePlace> PrepareResponsePlace(const StoreFlags& flags) {
   if (flags.responses.has_value() && IsPostgresUrl(*flags.responses)) {

@@ -20,6 +20,12 @@ struct ResponsePlace {
   RecordStore::Options sqlite = {};  // Without `postgres`. It may be in memory, or have a refusal.
 };
 
+// Refuses a start that would create a database in --kv-disk while the state folder has responses.
+// Those would get 404, and outlast a confirmed clear. The server must not join the state folder
+// unasked either, because a test server's clear would then erase another server's responses.
+// A parent checks for its children, whose later starts must not depend on what was stored since.
+Status CheckNoResponsesAreHidden(const StoreFlags& flags);
+
 // Creates the place's folder, but not its database. REQUIRES: the flags have read their key.
 StatusOr<ResponsePlace> PrepareResponsePlace(const StoreFlags& flags);
 

@@ -1,13 +1,15 @@
 """A server keeps its responses in one database, and reads and erases only the places that its options name."""
 
+import contextlib
 import os
 import pathlib
 import shutil
 import signal
+import sqlite3
 import subprocess
 import unittest
 
-from cli_harness import clean_environment, wait_until
+from cli_harness import ProgramTest, clean_environment, wait_until
 from server_harness import Server
 from support.memory_limits import PRIVATE_MOUNTS, LimitedServer, after
 from support.route_harness import FleetTest
@@ -31,6 +33,9 @@ class PlacesTest(FleetTest):
 
     def automatic(self, *args, **variables):
         return self.enterContext(Server(self.models["red"], *args, "--kv-memory", "32M", "--threads", 1, env=self.environment(**variables)))
+
+    def apart(self, name):
+        return "--kv-disk", f"{self.folder}/{name}", "--responses", f"{self.folder}/{name}"
 
     def holders(self):
         return {str(path.parent.relative_to(self.folder)) for path in pathlib.Path(self.folder).rglob("responses.db*")
@@ -71,12 +76,12 @@ class FoldersTest(PlacesTest):
 
     def test_a_test_server_neither_reads_nor_erases_the_places_of_others(self):
         prompt = story(1, 5)
-        for real in (), ("--kv-disk", f"{self.folder}/real"), ("--responses", f"{self.folder}/named"):
+        for real in (), self.apart("real"), ("--responses", f"{self.folder}/named"):
             with self.automatic(*real) as server:
                 kept = turn(server)
                 self.cached(server, prompt)
                 wait_saved(server, "disk", prompt)
-            for test in ("--kv-disk", f"{self.folder}/test"), ("--kv-disk", "off"):
+            for test in self.apart("test"), ("--kv-disk", "off"):
                 with self.automatic(*test) as server:
                     self.assertEqual((status(server, kept), status(server, kept, "DELETE"), clear(server)), (404, 404, []))
             with self.subTest(real), self.automatic(*real) as server:
@@ -116,6 +121,58 @@ class FoldersTest(PlacesTest):
         self.assertEqual((status(server, cleared), status(server, deleted, "DELETE")), (404, 200))
         self.assertEqual((status(plain, cleared), status(plain, deleted)), (200, 404))
         self.assertEqual((clear(server), self.holders()), ([], set()))
+
+
+class NewKvDiskTest(PlacesTest, ProgramTest):
+    """--kv-disk is added while the state folder has a response."""
+
+    def setUp(self):
+        super().setUp()
+        self.state, self.kv = f"{self.folder}/{STATE}", f"{self.folder}/kv"
+        with self.automatic() as server:
+            self.first = turn(server)
+
+    def is_refused(self, *args, **variables):
+        self.fails("serve", self.models["red"], "--port", "0", *args, env=self.environment(**variables),
+                   says=(f"--responses {self.state};", f"--responses {self.kv}\n"))
+
+    def test_every_kind_of_server_refuses_and_creates_no_database(self):
+        config = pathlib.Path(self.folder, "config.ini")
+        config.write_text(f"[model {self.models['blue']}]\nkv-disk = {self.kv}\n")
+        self.is_refused("--kv-disk", f"{self.kv},1G")
+        self.is_refused(KVASIR_KV_DISK=self.kv)
+        self.is_refused(self.models["blue"], "--kv-disk", self.kv)
+        self.is_refused(self.models["blue"], "--config", str(config))
+        self.assertFalse(os.path.exists(f"{self.kv}/responses.db"))
+
+    def test_both_offered_values_work_and_an_existing_database_needs_none(self):
+        for responses, expected in (("--responses", self.state), 200), (("--responses", self.kv), 404), ((), 404):
+            with self.automatic("--kv-disk", self.kv, *responses) as server:
+                self.assertEqual(status(server, self.first), expected)
+
+    def test_an_erased_response_stops_no_start(self):
+        with self.automatic() as server:
+            clear(server)
+        self.automatic("--kv-disk", self.kv)
+
+    def test_an_expired_response_stops_no_start(self):
+        with contextlib.closing(sqlite3.connect(f"{self.state}/responses.db")) as database, database:
+            database.execute("UPDATE records SET expires_at = stamp")
+        self.automatic("--kv-disk", self.kv)
+
+    def test_commands_that_store_no_responses_work_and_do_not_lift_the_refusal(self):
+        self.works("run", self.models["red"], "Hi", "-n", "1", "--kv-disk", self.kv, env=self.environment())
+        self.is_refused("--kv-disk", self.kv)
+
+    def test_an_import_moves_the_responses_there(self):
+        self.works("import", self.state, "--kv-disk", self.kv, env=self.environment())
+        self.assertEqual(status(self.automatic("--kv-disk", self.kv), self.first), 200)
+
+    def test_a_model_loads_although_another_has_stored_a_response_since_the_start(self):
+        config = pathlib.Path(self.folder, "config.ini")
+        config.write_text(f"[model {self.models['blue']}]\nkv-disk = {self.kv}\n")
+        server = self.automatic(self.models["blue"], "--config", config, "--models-max", 1, XDG_STATE_HOME=f"{self.folder}/empty")
+        self.assertEqual([turn(server, model=model)["store"] for model in ("red", "blue")], [True, True])
 
 
 class RemoteStoresTest(PlacesTest):
