@@ -3,7 +3,8 @@
 
     tools/first_run.py KVASIR MODEL
 
-The document is from Kvasir's manual. The KV is kept in a temporary folder, which starts empty.
+The KV is kept in a temporary folder, which starts empty. A model this small is easily misled, so after a change to
+the document or the questions, run tests/e2e/first_answers_test.py.
 """
 
 import json
@@ -15,9 +16,9 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parent.parent
-PAGE = "docs/KV.md"  # After another page, the small model answered from that one.
-QUESTIONS = ("What is the default eviction policy? Answer in one sentence.",
-             "Why does Kvasir cache the KV of prompts? Answer in one sentence.")
+DOCUMENT = "tools/first_run_document.txt"
+QUESTIONS = ("Where does the hut get its electricity? Answer in one sentence.",
+             "Why is swimming in the lake forbidden? Answer in one sentence.")
 MAX_TOKENS = 64
 
 
@@ -36,7 +37,7 @@ def ask(kvasir: str, model: str, question: str, folder: str, is_repeat: bool) ->
 
     Kvasir's notices and progress bar precede the question. A repeat has the same ones, and shows them only if it goes wrong.
     """
-    command = [kvasir, "run", model, "--file", str(ROOT / PAGE), f"Question: {question}", "--fast", "--kv-disk", folder,
+    command = [kvasir, "run", model, "--file", str(ROOT / DOCUMENT), f"Question: {question}", "--fast", "--kv-disk", folder,
                "--temp", "0", "--max-tokens", str(MAX_TOKENS), "--json"]
     began = time.monotonic()
     done = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
@@ -45,6 +46,8 @@ def ask(kvasir: str, model: str, question: str, folder: str, is_repeat: bool) ->
     reply: dict[str, Any] = json.loads(done.stdout) if done.returncode == 0 else {}
     if is_repeat and not reply.get("cached_tokens"):
         print(done.stderr.decode(errors="replace"), end="", file=sys.stderr)
+    if done.returncode < 0:
+        sys.exit(f"Kvasir was ended by signal {-done.returncode}.")
     if not reply:
         sys.exit(1)  # Kvasir has said why.
     print(f"  Question: {question}")
@@ -57,7 +60,7 @@ def ask(kvasir: str, model: str, question: str, folder: str, is_repeat: bool) ->
 def main(kvasir: str, model: str) -> None:
     path = pull(kvasir, model)  # Downloading and quantizing are no part of the times.
     with tempfile.TemporaryDirectory(prefix="kvasir-first-run-") as folder:
-        print(f"\n1. {model} reads {PAGE}, with an empty cache.", flush=True)
+        print(f"\n1. {model} reads {DOCUMENT}, with an empty cache.", flush=True)
         first = ask(kvasir, path, QUESTIONS[0], folder, is_repeat=False)
         print("2. That process has ended. A new one gets the same text, and another question.", flush=True)
         second = ask(kvasir, path, QUESTIONS[1], folder, is_repeat=True)

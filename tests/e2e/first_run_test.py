@@ -20,10 +20,10 @@ def first_run(model):
 class FirstRunTest(unittest.TestCase):
     def test_the_second_process_reuses_the_document(self):
         model = os.path.join(HOME.name, "model.gguf")
-        scripted_model.write(model, {"What is the default eviction": "It is gdsf.", "": "To save time."})
+        scripted_model.write(model, {"Where does the hut get": "From the sun.", "": "People drink it."})
         done = first_run(model)
         self.assertEqual(done.returncode, 0, done.stderr)
-        self.assertEqual(re.findall(r"Answer: +(.*)", done.stdout), ["It is gdsf.", "To save time."])
+        self.assertEqual(re.findall(r"Answer: +(.*)", done.stdout), ["From the sun.", "People drink it."])
         (cold, _), (reused, total) = ([int(count.replace(",", "")) for count in pair]
                                       for pair in re.findall(r"([\d,]+) of ([\d,]+) prompt tokens reused", done.stdout))
         self.assertEqual(cold, 0)
