@@ -53,7 +53,7 @@ class GatewaySession {
   Status Serve() {
     words_ = std::vector<std::string>();
     text_bytes_ = 0;
-    is_refused_ = false;
+    has_failed_ = false;
     for (bool continues = true; continues;) {
       KV_ASSIGN_OR_RETURN(RespCommand part, link_.ReadPart());
       continues = part.continues;
@@ -63,10 +63,10 @@ class GatewaySession {
       is_terse_ &= !continues;
       if (part.value_bytes > 0) KV_RETURN_IF_ERROR(ReadLargeWord(part.value_bytes));
     }
-    if (!is_refused_) Dispatch();
-    if (is_refused_) Abort(" previous errors.");
+    if (!has_failed_) Dispatch();
+    if (has_failed_) SpoilTransaction(" previous errors.");
     value_ = nullptr;
-    if (refusal_count_ >= kMaxRefusedLogins) return InvalidArgument("too many attempts");
+    if (wrong_login_count_ >= kMaxRefusedLogins) return InvalidArgument("too many attempts");
     return link_.Drain(/*all=*/false);
   }
 
@@ -79,23 +79,23 @@ class GatewaySession {
     if (!is_value) return link_.ReadValue(std::as_writable_bytes(std::span(word)));
     const TimeUs began = SteadyClock().Now();
     if (!client_.is_logged_in()) {
-      Reject(kNoLogin);
+      ReplyToMistake(kNoLogin);
     } else if (!transaction_.has_value() || transaction_->error.empty()) {
-      value_ = AllocateOrRefuse(bytes);
+      value_ = AllocateOrFail(bytes);
     }
     link_.Hurry(SteadyClock().Now() - began);
     return link_.ReadValue(value_ == nullptr ? std::span<std::byte>()
                                              : NodeValues::ValueIn(value_));
   }
 
-  NodeValues::Sealed AllocateOrRefuse(size_t bytes) {
+  NodeValues::Sealed AllocateOrFail(size_t bytes) {
     const size_t queued_bytes = transaction_.has_value() ? transaction_->queue.held_bytes() : 0;
     const size_t max_bytes = values_.max_value_bytes() + kMaxCommandBytes;
     const StatusOr<NodeValues::Sealed> sealed =
         queued_bytes > 0 && queued_bytes + bytes > max_bytes
             ? InvalidArgument("the limit is {} for a transaction; split it", ShownBytes(max_bytes))
             : values_.Allocate(bytes, Patience());
-    if (!sealed.ok()) Refuse(sealed.status(), "NO");
+    if (!sealed.ok()) FailCommand(sealed.status(), "NO");
     return sealed.value_or(nullptr);
   }
 
@@ -111,10 +111,10 @@ class GatewaySession {
     if (executed_.has_value())
       return link_.Abandon(ResourceExhausted("{}", kTooSlow)).IgnoreError();
     NoteSlowClient();
-    Abort(fmt::format(": {}", kTooSlow));
+    SpoilTransaction(fmt::format(": {}", kTooSlow));
     if (value_ == nullptr) return;
     link_.DropValue();
-    Refuse(ResourceExhausted("{}", kTooSlow), "NO");
+    FailCommand(ResourceExhausted("{}", kTooSlow), "NO");
   }
 
   void NoteSlowClient() {
@@ -124,15 +124,16 @@ class GatewaySession {
 
   bool Admit(size_t word_bytes) {
     text_bytes_ += sizeof(std::string) + word_bytes;
-    if (is_refused_ || text_bytes_ <= kMaxCommandBytes) return !is_refused_;
+    if (has_failed_ || text_bytes_ <= kMaxCommandBytes) return !has_failed_;
     const std::string name = words_.empty() ? "" : ShownWord(words_[0]);
-    Refuse(InvalidArgument("'{}' is too long; only a value may exceed 1 MiB", name), "");
+    FailCommand(InvalidArgument("'{}' is too long; only a value may exceed 1 MiB", name), "");
     return false;
   }
 
+  // Answers with an error that is counted and logged, because the operator may have to act.
   // `terse` is the text for a terse connection, if it needs one. The log then has the reason.
-  void Refuse(const Status& reason, std::string_view terse) {
-    is_refused_ = true;
+  void FailCommand(const Status& reason, std::string_view terse) {
+    has_failed_ = true;
     value_ = nullptr;
     link_.Put(is_terse_ && !terse.empty() ? fmt::format("-{}\r\n", terse)
                                           : fmt::format("-ERR {}\r\n", MessageOf(reason)));
@@ -150,15 +151,16 @@ class GatewaySession {
     LogLine(line);
   }
 
-  // Like Refuse, for a client's mistake. A rejected EXEC ends its transaction.
-  void Reject(std::string_view reply) {
-    is_refused_ = true;
+  // Answers with Redis's own error, which is not logged. After EXEC, it ends the transaction.
+  void ReplyToMistake(std::string_view reply) {
+    has_failed_ = true;
     if (CommandNameOf(words_) != "EXEC") return link_.Put(reply);
     transaction_.reset();
     link_.Put(fmt::format("{}: {}", kDiscarded, reply.substr(1)));
   }
 
-  void Abort(std::string_view cause) {
+  // Drops the queue of an open transaction, whose EXEC will then fail. It sends no reply.
+  void SpoilTransaction(std::string_view cause) {
     if (!transaction_.has_value() || !transaction_->error.empty()) return;
     transaction_ = Transaction{{}, fmt::format("{}{}\r\n", kDiscarded, cause)};
   }
@@ -170,8 +172,8 @@ class GatewaySession {
     is_terse_ &=
         name == "AUTH" || (name == "SET" ? words_.size() == 3 : takes_keys || name == "GET");
     if (name != "AUTH" && name != "HELLO" && name != "QUIT" && !client_.is_logged_in())
-      return Reject(kNoLogin);
-    if (!IsServedCommand(name, words_.size())) return Reject(UnservedCommandError(name));
+      return ReplyToMistake(kNoLogin);
+    if (!IsServedCommand(name, words_.size())) return ReplyToMistake(UnservedCommandError(name));
     if (name == "MULTI") return Multi();
     if (name == "EXEC" || name == "DISCARD") return EndTransaction(name);
     if (transaction_.has_value() && name != "QUIT") return Enqueue();
@@ -186,11 +188,11 @@ class GatewaySession {
 
   void Enqueue() {
     // Redis would run it, so the other commands must not run without it.
-    if (HasUnservedOption(words_)) return Refuse(ExpiryOf(words_).status(), "");
+    if (HasUnservedOption(words_)) return FailCommand(ExpiryOf(words_).status(), "");
     CommandQueue& queue = transaction_->queue;
     if (transaction_->error.empty()) queue.Push(words_, std::exchange(value_, nullptr));
     if (queue.loose_bytes() >= kQueueChunkBytes) {
-      NodeValues::Sealed chunk = AllocateOrRefuse(queue.loose_bytes());
+      NodeValues::Sealed chunk = AllocateOrFail(queue.loose_bytes());
       if (chunk == nullptr) return;
       // The transaction may have given way meanwhile.
       if (transaction_->error.empty()) queue.FillChunk(std::move(chunk));
@@ -227,7 +229,7 @@ class GatewaySession {
     } else if (const Status status = Set(words_[ValueIndexOf(name)]); status.ok()) {
       link_.Put(kRespOk);
     } else {
-      Refuse(status, "NO");
+      FailCommand(status, "NO");
     }
     value_ = nullptr;
     is_running_ = false;
@@ -270,7 +272,7 @@ class GatewaySession {
       return true;
     }
     ++shared_.refused_logins;
-    ++refusal_count_;
+    ++wrong_login_count_;
     return false;
   }
 
@@ -292,8 +294,9 @@ class GatewaySession {
     if (sealed.ok() && (*sealed != nullptr || promise.count == 0)) return PutValue(*sealed);
     ++shared_.misses;
     const size_t digits = promise.asker.expired() ? 0 : std::to_string(promise.bytes).size();
-    Refuse(sealed.ok() ? NotFound("a value has vanished between EXISTS and GET") : sealed.status(),
-           std::string_view("NOT FOUND").substr(0, digits));
+    FailCommand(
+        sealed.ok() ? NotFound("a value has vanished between EXISTS and GET") : sealed.status(),
+        std::string_view("NOT FOUND").substr(0, digits));
   }
 
   // Values are sent as they are loaded. Once the reply has begun, a failure can only be a miss:
@@ -302,7 +305,7 @@ class GatewaySession {
     for (size_t at = 1; at < words_.size(); ++at) {
       if (at > 1 && !link_.Drain(/*all=*/false).ok()) return;
       const auto sealed = values_.Get(values_.KeyOf(words_[at]), Patience());
-      if (at == 1 && !sealed.ok()) return Refuse(sealed.status(), "");
+      if (at == 1 && !sealed.ok()) return FailCommand(sealed.status(), "");
       if (at == 1) link_.Put(fmt::format("*{}\r\n", words_.size() - 1));
       if (!sealed.ok()) NoteFailure(sealed.status());
       PutValue(sealed.value_or(nullptr));
@@ -321,7 +324,7 @@ class GatewaySession {
     for (const std::string& word : std::span(words_).subspan(1)) {
       const NodeKey key = values_.KeyOf(word);
       const auto bytes = deletes ? values_.Delete(key) : values_.SizeOf(key);
-      if (!bytes.ok()) return Refuse(bytes.status(), "N");
+      if (!bytes.ok()) return FailCommand(bytes.status(), "N");
       count += bytes->has_value() ? 1U : 0U;
       ChangePromise(key, [&](Promise& own) {
         if (!deletes && bytes->has_value()) {
@@ -364,17 +367,19 @@ class GatewaySession {
   NodeValues& values_ = shared_.values;
   ClientLink& link_ = client_.link;
   const std::shared_ptr<const void> identity_ = std::make_shared<char>();
-  int refusal_count_ = 0;
+  int wrong_login_count_ = 0;
   std::optional<Transaction> transaction_;  // Between MULTI and EXEC.
   std::optional<CommandQueue> executed_;    // During EXEC.
-  bool is_terse_ = true, is_resp3_ = false, quits_ = false;
+  bool is_terse_ = true;   // All commands so far could have come from LMCache's `resp` client.
+  bool is_resp3_ = false;  // HELLO has chosen version 3 of the protocol.
+  bool quits_ = false;     // QUIT was answered, so no further command is read.
 
   // The current command. Its value has an empty word if it is large.
   std::vector<std::string> words_;
   NodeValues::Sealed value_;
   size_t text_bytes_ = 0;
-  bool is_refused_ = false;  // It has its reply, and its rest is thrown away.
-  bool is_running_ = false;
+  bool has_failed_ = false;  // It has its reply, and its rest is thrown away.
+  bool is_running_ = false;  // Within Answer, where its memory does not wait for the client.
 };
 
 }  // namespace
