@@ -89,30 +89,45 @@ bool IsNeverNeeded(std::string_view name) {
                      [name](std::string_view ending) { return name.ends_with(ending); });
 }
 
-}  // namespace
-
-std::vector<Safetensor> MtpLayerOf(std::span<const Safetensor> tensors) {
+// Most families number their MTP layers after the model's own. Only those have an `eh_proj`.
+std::optional<uint32_t> FirstNumberedMtpLayer(std::span<const Safetensor> tensors) {
   std::optional<uint32_t> first;
   for (const Safetensor& tensor : tensors) {
-    // An MTP layer with several residual streams is not supported.
-    if (tensor.name.find("hyper_connection") != std::string::npos) return {};
     const std::optional<uint32_t> layer = LayerOfSource(WithoutWrappers(tensor.name));
     if (layer.has_value() && tensor.name.ends_with(".eh_proj.weight")) {
       first = std::min(*layer, first.value_or(*layer));
     }
   }
-  const std::string own = fmt::format("layers.{}.", first.value_or(0));
-  const Renaming usual[] = {{own, ""}};
+  return first;
+}
+
+// The tensors whose names have one of the beginnings in `renamings`, renamed and put into layer 0.
+std::vector<Safetensor> AsLayerZero(std::span<const Safetensor> tensors,
+                                    std::span<const Renaming> renamings) {
   std::vector<Safetensor> layer;
   for (const Safetensor& tensor : tensors) {
     const std::string_view name = WithoutWrappers(tensor.name);
-    for (const auto& [from, to] :
-         first.has_value() ? std::span<const Renaming>(usual) : kQwenMtpNames) {
+    for (const auto& [from, to] : renamings) {
       if (!name.starts_with(from)) continue;
       layer.emplace_back(tensor).name = fmt::format("layers.0.{}{}", to, name.substr(from.size()));
     }
   }
   return layer;
+}
+
+}  // namespace
+
+std::vector<Safetensor> MtpLayerOf(std::span<const Safetensor> tensors) {
+  // An MTP layer with several residual streams is not supported.
+  const bool has_streams = std::ranges::any_of(tensors, [](const Safetensor& tensor) {
+    return tensor.name.find("hyper_connection") != std::string::npos;
+  });
+  if (has_streams) return {};
+  const std::optional<uint32_t> number = FirstNumberedMtpLayer(tensors);
+  if (!number.has_value()) return AsLayerZero(tensors, kQwenMtpNames);
+  const std::string beginning = fmt::format("layers.{}.", *number);
+  const Renaming numbered[] = {{beginning, ""}};
+  return AsLayerZero(tensors, numbered);
 }
 
 TensorChange InterleavedPairs(uint64_t head_dim) {
