@@ -25,22 +25,29 @@ BlockHash OwnerOfSalt(const std::string& salt, std::string_view model) {
 std::optional<BlockHash> RootOwners::Add(const BlockHash& root, const BlockHash& owner,
                                          uint32_t tenant) {
   MutexLock lock(mutex_);
+  // The root becomes the newest of its tenant, and so the last to be forgotten.
   const auto [found, is_new] = by_root_.try_emplace(root);
   Entry& entry = found->second;
   if (!is_new) by_tenant_[entry.tenant].erase(entry.position);
   std::list<BlockHash>& own = by_tenant_[tenant];
   entry.tenant = tenant;
   entry.position = own.insert(own.end(), root);
+
+  // The owner is noted with the root's blocks from now on, also if it has been a further owner.
   const bool was_further = entry.further_owners.erase(owner) > 0;
   if (was_further) --further_count_;
   const bool is_new_owner = by_owner_.emplace(owner, root).second;
   if (is_new_owner || was_further) entry.owners.push_back(owner);
+
+  // At most one limit is exceeded: only a known root can have too many owners, and only a new root
+  // can overfill the table.
   if (entry.owners.size() > kMaxOwnersOfRoot) {
     const BlockHash displaced = entry.owners.front();
     entry.owners.erase(entry.owners.begin());
     return AddFurther(root, entry, displaced);
   }
   if (by_root_.size() <= kMaxCount) return std::nullopt;
+  // The largest tenant pays, so that one key's many salts displace no roots of the others.
   const auto largest =
       std::ranges::max_element(by_tenant_, {}, [](const auto& each) { return each.second.size(); });
   const BlockHash oldest = largest->second.front();
