@@ -63,8 +63,8 @@ Status CheckNoCommentSign(std::string_view first_word) {
   for (const std::string_view sign : {"//", "--", "..", "~~"}) {
     if (!first_word.starts_with(sign)) continue;
     return InvalidArgument(
-        "{} begins no comment here; put # before a line to withdraw it. If the key itself begins "
-        "like that, put it in quotes",
+        "the key begins with {}, which starts no comment here; put # before a line to withdraw it. "
+        "If that is a part of the key, put it in quotes",
         sign);
   }
   return OkStatus();
