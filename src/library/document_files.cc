@@ -180,6 +180,12 @@ StatusOr<std::vector<DocumentFile>> ListDocumentFiles(const std::string& folder,
   FolderWalk walk(root, excluded, on_step);
   KV_RETURN_IF_ERROR(walk.Enter(root, ""));
   std::vector<DocumentFile> files = walk.TakeFiles();
+  // If a link leads to the folder, a request's check must follow it anew.
+  const std::filesystem::path named = std::filesystem::absolute(folder, error);
+  if (named != root) {
+    for (DocumentFile& file : files)
+      file.path = named / std::filesystem::path(file.path).lexically_relative(root);
+  }
   std::ranges::sort(files, {},
                     [](const DocumentFile& file) { return std::tie(file.name, file.path); });
   for (size_t i = 1; i < files.size(); ++i) {
@@ -205,7 +211,8 @@ StatusOr<std::string> ReadDocumentFile(const DocumentFile& file) {
   const Descriptor opened(::open(file.path.c_str(), O_RDONLY | O_NONBLOCK | O_CLOEXEC));
   struct stat status = {};
   if (opened.get() < 0 || ::fstat(opened.get(), &status) != 0)
-    return Internal("it cannot be read: {}", std::strerror(errno));
+    return MakeStatus(IsFaultOfDisk(errno) ? StatusCode::kUnavailable : StatusCode::kInternal,
+                      "it cannot be read: {}", std::strerror(errno));
   if (!S_ISREG(status.st_mode) || status.st_ino != file.inode)
     return Internal("it has just been replaced");
   const std::string path = fmt::format("/proc/self/fd/{}", opened.get());

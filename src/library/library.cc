@@ -135,7 +135,11 @@ void Library::Read(Entry& entry) {
   if (table_.text_bytes() > kMaxBytes && !shown->wins_questions()) return;
   const auto [bytes, is_as_listed] = folder_.Read(file);
   // A file that grows all the time must not hold up the first scan. Requests check it anyway.
-  if (!is_as_listed && (!bytes.ok() || shown->wins_questions())) {
+  // After a fault of the disk, the document waits too, so that no other one gets its questions.
+  const bool must_wait = shown->wins_questions()
+                             ? !is_as_listed || absl::IsUnavailable(bytes.status())
+                             : !is_as_listed && !bytes.ok();
+  if (must_wait) {
     folder_.SuspectChange();
     entry.read_at = clock_.Now() + FileTable::kSettleUs;
     return;
@@ -376,7 +380,10 @@ Documents Library::VersionsOf(std::string_view name) const {
 bool Library::HasErased(const Document& document, uint64_t clear_count) const {
   if (clear_count == clear_count_.load()) return false;
   MutexLock lock(mutex_);
-  if (view_->awaits_listing || view_->phase == LibraryView::Phase::kFailed) return false;
+  // If the folder could not be listed after the clear, nothing shows that the file is still there.
+  if (view_->awaits_listing)
+    return published_ticket_ >= clear_ticket_ && view_->phase == LibraryView::Phase::kFailed;
+  if (view_->phase == LibraryView::Phase::kFailed) return false;
   // A file that is being read may prove to be unchanged.
   const std::shared_ptr<const LibraryFile> file = view_->Find(document.name);
   if (file != nullptr && file->document.get() == &document) return false;

@@ -146,6 +146,35 @@ TEST_F(LibraryTest, AFileWithEqualBytesKeepsItsDocumentAndItsQuestions) {
   EXPECT_EQ(Answer("Days of leave?"), "thirty days of leave");
 }
 
+TEST_F(LibraryTest, ALinkToAnotherFolderChangesItsFiles) {
+  std::filesystem::rename(folder_, work_ / "v1");
+  std::filesystem::create_directory_symlink("v1", folder_);
+  Start();
+  const std::shared_ptr<const LibraryFile> before = library_->view()->Find("leave.txt");
+  std::filesystem::create_directory(work_ / "v2");
+  std::filesystem::remove(folder_);
+  std::filesystem::create_directory_symlink("v2", folder_);
+  Put("leave.txt", "forty days of leave");
+  Put("parking.txt", "permits last for days");
+  EXPECT_FALSE(IsReadableAsListed(before->file));
+  Pass();
+  EXPECT_EQ(Answer("Days of leave?"), "pending");
+  Pass();
+  EXPECT_EQ(Answer("Days of leave?"), "forty days of leave");
+}
+
+TEST_F(LibraryTest, AClearEndsTheAnswersOfADeletedFolder) {
+  Start();
+  const std::shared_ptr<const Document> old = library_->view()->Find("leave.txt")->document;
+  const uint64_t clear_count = library_->clear_count();
+  std::filesystem::remove_all(folder_);
+  Follow();
+  EXPECT_FALSE(library_->HasErased(*old, clear_count));
+  library_->Clear();
+  Pass();
+  EXPECT_TRUE(library_->HasErased(*old, clear_count));
+}
+
 TEST_F(LibraryTest, TheKernelsNoticeOfAChangeNeedsNoRegularListing) {
   Start();
   Put("new.txt", "quokkas");

@@ -72,6 +72,26 @@ def memo(prefix):
     return word_file("".join(body), prefix, styles=styles, footnotes=notes)
 
 
+def signs():
+    def symbol(font, code):
+        return f'<w:r><w:sym w:font="{font}" w:char="{code}"/></w:r>'
+
+    def box(text, style=""):
+        return paragraph(f'<w:r><w:pict><v:shape style="{style}"><v:textbox><w:txbxContent>{clause(0, text)}'
+                         "</w:txbxContent></v:textbox></v:shape></w:pict></w:r>")
+
+    numbering = (f'<w:abstractNum w:abstractNumId="0"><w:lvl w:ilvl="0">{values(start=1, numFmt="decimal", lvlText="%1.")}</w:lvl></w:abstractNum>'
+                 f'<w:num w:numId="1">{values(abstractNumId=0)}</w:num>')
+    inner = field("MERGEFIELD grade", "7")
+    body = (paragraph("Fee ", field("SET old 900", "900"), f'<w:fldSimple w:instr="SET old 800">{run("800")}</w:fldSimple>', "50"),
+            paragraph(field("IF INNER", "30").replace("INNER</w:instrText></w:r>", f"</w:instrText></w:r>{inner}")),
+            paragraph("10", symbol("Arial", "2013"), "15", symbol("Wingdings", "F0E0"), "20", field("SYMBOL 45"), "25"),
+            paragraph("10", run("6", values(position=8, sz=14))),
+            clause(0, "Notice is ", more="<w:rPr><w:del/></w:rPr>"), clause(0, "30 days"),
+            box("First"), box("secret", "visibility:hidden"), box("Second"))
+    return word_file("".join(body), numbering=numbering)
+
+
 def rates():
     def row(*cells, properties=""):
         return f"<w:tr><w:trPr>{properties}</w:trPr>{''.join(f'<w:tc>{paragraph(cell)}</w:tc>' for cell in cells)}</w:tr>"
@@ -111,6 +131,9 @@ CELL = "<table:table-cell><text:p>77</text:p></table:table-cell>"
 HARD_ODT = {
     "merged cells": odt_table(odt_row('<table:table-cell table:number-rows-spanned="2"/><table:table-cell/>'), odt_row("<table:covered-table-cell/>", CELL)),
     "header rows": odt_table(f"<table:table-header-rows>{odt_row(CELL, CELL)}</table:table-header-rows>", odt_row("<table:table-cell/>" * 2)),
+    "headings in cells": odt_table(odt_row("<table:table-cell><text:h>77</text:h></table:table-cell>")),
+    "tables in cells": odt_table(odt_row(f"<table:table-cell>{odt_table(odt_row(CELL))}</table:table-cell>")),
+    "repeated cells": odt_table(odt_row('<table:table-cell table:number-columns-repeated="2"/>', CELL)).replace('"2"', '"3"', 1),
     "sections": '<text:section text:name="a"><text:p>77</text:p></text:section>',
     "fields": "<text:p><text:expression>77</text:expression></text:p>",
     "lists in cells": odt_table(odt_row("<table:table-cell><text:list><text:list-item><text:p>77</text:p></text:list-item></text:list></table:table-cell>")),
@@ -148,6 +171,16 @@ class SystemConvertersTest(LibraryCase):
         self.assertEqual(rows_of(read["rates.docx"]["text"])[-2:], [["Town", "Bed", "Meal"], ["", "90", "20"]])
         self.assertIn("levels", read["deep.docx"]["problem"])
         self.assertEqual([entry["warning"] for entry in read.values() if entry.get("warning")], [])
+
+    def test_what_a_word_processor_does_not_store_as_text_joins_no_numbers(self):
+        odt = ('<text:p>secret<text:hidden-paragraph text:is-hidden="true"/></text:p>'
+               '<text:p><text:a>10<text:tab/>15</text:a> <text:bookmark-ref>20<text:tab/>25</text:bookmark-ref></text:p>')
+        read = self.read({"signs.docx": signs(), "link.odt": odt_file(odt),
+                          "path.pdf": pdf_of(line(50, r"CORP\\ann \\\\files\\2026"))})
+        self.assertEqual(read["signs.docx"]["words"], "Fee 50 30 10\u201315→20\ufffd25 10<sup>6</sup> 1. Notice is 30 days 1. First 2. Second")
+        self.assertIn("symbols or fields", read["signs.docx"]["warning"])
+        self.assertEqual(re.findall(r"\w+", read["link.odt"]["text"]), ["10", "15", "20", "25"])
+        self.assertEqual(read["path.pdf"]["words"], r"CORP\ann \\files\2026")
 
     def test_an_odt_file_has_no_wrong_number(self):
         read = self.read({"terms.odt": odt_clauses(), **{f"{kind}.odt": odt_file(f"<text:p>Sum</text:p>{body}") for kind, body in HARD_ODT.items()}})

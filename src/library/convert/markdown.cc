@@ -30,11 +30,12 @@ StatusOr<Converted> RunPandoc(std::string_view bytes, std::string_view format, b
   return converted;
 }
 
-// REQUIRES: each backslash is an escape, as in Markdown without code and formulas.
+// A backslash before a letter or a digit is no escape. REQUIRES: there is no code and no formula.
 std::string WithoutEscapes(std::string_view markdown) {
   std::string text;
   for (size_t at = 0; at < markdown.size(); ++at) {
-    if (markdown[at] == '\\' && at + 1 < markdown.size()) ++at;
+    const auto next = static_cast<unsigned char>(at + 1 < markdown.size() ? markdown[at + 1] : 'a');
+    if (markdown[at] == '\\' && next < 0x80 && std::isalnum(next) == 0) ++at;
     text += markdown[at];
   }
   return text;

@@ -42,6 +42,11 @@ std::string_view WhatOldPandocMisreads(pugi::xml_node body) {
     if (name == "table:table-header-rows") return "header rows";
     if (name == "text:section") return "sections";
     if (name == "text:list" && parent == "table:table-cell") return "lists in cells";
+    if (name == "text:h" && parent == "table:table-cell") return "headings in cells";
+    if (name == "table:table" && parent == "table:table-cell") return "tables in cells";
+    if (name == "table:table-cell" &&
+        element.attribute("table:number-columns-repeated").as_int() > 1)
+      return "repeated cells";
     if (IsOdtField(element)) return "fields";
   }
   return {};
@@ -99,8 +104,19 @@ struct OdtPlace {
   pugi::xml_node paragraph = {};  // Or the outermost drawing, if that lies in no paragraph.
 };
 
+// Whether the element has a field that hides the whole paragraph.
+bool HidesParagraph(pugi::xml_node element) {
+  return std::any_of(element.begin(), element.end(), [](pugi::xml_node child) {
+    const std::string_view name = child.name();
+    return name == "text:span"
+               ? HidesParagraph(child)
+               : name == "text:hidden-paragraph" && child.attribute("text:is-hidden").as_bool();
+  });
+}
+
 bool IsOdtHidden(pugi::xml_node element, const OdtStyles& styles) {
   const std::string_view name = element.name();
+  if (IsOdtParagraph(name) && HidesParagraph(element)) return true;
   if (name == "text:span" || IsOdtParagraph(name))
     return styles.hidden.contains(element.attribute("text:style-name").value());
   return std::string_view(element.attribute("text:display").value()) == "none" ||
@@ -134,6 +150,12 @@ void ChooseListStyle(pugi::xml_node list, const OdtStyles& styles, OdtPlace* pla
       keeps_numbers ? place->list_style.c_str() : kBulletStyle;
 }
 
+// pandoc drops the tabs, blanks and line ends directly within a link, and so would join numbers.
+void WrapInSpan(pugi::xml_node link) {
+  pugi::xml_node span = link.prepend_child("text:span");
+  while (const pugi::xml_node next = span.next_sibling()) span.append_move(next);
+}
+
 void MakeOdtPlain(pugi::xml_node parent, const OdtStyles& styles, const OdtPlace& place) {
   const bool is_drawing = std::string_view(parent.name()).starts_with("draw:");
   for (pugi::xml_node next = parent.first_child(); !next.empty();) {
@@ -152,7 +174,9 @@ void MakeOdtPlain(pugi::xml_node parent, const OdtStyles& styles, const OdtPlace
       within.paragraph = child;
     if (name == "text:list") {
       ChooseListStyle(child, styles, &within);
-    } else if (IsOdtField(child)) {
+    } else if (name == "text:a") {
+      WrapInSpan(child);
+    } else if (IsOdtField(child) || name == "text:bookmark-ref" || name == "text:reference-ref") {
       child.set_name("text:span");
     }
     MakeOdtPlain(child, styles, within);

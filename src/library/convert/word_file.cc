@@ -49,7 +49,10 @@ void RemoveWrappers(pugi::xml_node parent) {
     const bool is_change_mark = has_properties && (name == "w:del" || name == "w:moveFrom");
     const bool is_deleted_row = name == "w:tr" && !child.child("w:trPr").child("w:del").empty();
     const bool is_inner_link = name == "w:hyperlink" && child.attribute("r:id").empty();
-    if (is_deleted_row || (!is_change_mark && std::ranges::count(kRemovedElements, name) > 0)) {
+    const bool is_silent =
+        name == "w:fldSimple" && IsSilentField(child.attribute("w:instr").value());
+    if (is_deleted_row || is_silent ||
+        (!is_change_mark && std::ranges::count(kRemovedElements, name) > 0)) {
       parent.remove_child(child);
     } else if (is_inner_link || std::ranges::count(kUnwrappedElements, name) > 0) {
       if (name == "mc:AlternateContent") ChooseAlternative(child);
@@ -113,6 +116,32 @@ void CompleteGrid(pugi::xml_node table, int* columns_left) {
     row.child("w:trPr").remove_child("w:tblHeader");
 }
 
+bool HasDeletedEnd(pugi::xml_node paragraph) {
+  const pugi::xml_node end = paragraph.child("w:pPr").child("w:rPr");
+  return !end.child("w:del").empty() || !end.child("w:moveFrom").empty();
+}
+
+// Without its end, a paragraph takes the runs and the properties of the next one, which becomes empty.
+void JoinFollowing(pugi::xml_node paragraph) {
+  for (pugi::xml_node next = paragraph.next_sibling();
+       HasDeletedEnd(paragraph) && std::string_view(next.name()) == "w:p";
+       next = next.next_sibling()) {
+    paragraph.remove_child("w:pPr");
+    paragraph.prepend_move(next.child("w:pPr"));
+    while (const pugi::xml_node child = next.first_child()) paragraph.append_move(child);
+  }
+}
+
+bool IsHiddenShape(pugi::xml_node shape) {
+  return std::string_view(shape.attribute("style").value()).find("visibility:hidden") !=
+             std::string_view::npos ||
+         shape.child("wp:docPr").attribute("hidden").as_bool();
+}
+
+bool HasUnreadSign(pugi::xml_node element) {
+  return std::string_view(element.value()).find(kUnreadSign) != std::string_view::npos;
+}
+
 // Visits the paragraphs in the order in which Word counts them.
 class WordPass {
  public:
@@ -122,6 +151,7 @@ class WordPass {
   void VisitStory(pugi::xml_node root) {
     Story story = {.number = story_count_++};
     VisitBlocks(root, styles_.document_default(), &story);
+    has_unread_sign_ |= !root.find_node(HasUnreadSign).empty();
   }
 
   bool has_too_many_columns() const { return columns_left_ < 0; }
@@ -130,6 +160,8 @@ class WordPass {
     std::vector<std::string> omissions;
     if (has_embedded_document_)
       omissions.emplace_back("an embedded document is left out; open and save the file in Word");
+    if (has_unread_sign_)
+      omissions.push_back(fmt::format("some symbols or fields appear as {}", kUnreadSign));
     if (!numbering_.unknown_format().empty())
       omissions.push_back(fmt::format("its numbers of the format {} are written as digits",
                                       numbering_.unknown_format()));
@@ -137,6 +169,8 @@ class WordPass {
   }
 
  private:
+  static constexpr int kBoxesStory = 0;  // A list goes on from one text box to the next.
+
   struct Story {
     int number = 0;
     WordRuns runs = {};
@@ -171,7 +205,8 @@ class WordPass {
     for (const pugi::xml_node child : parent.children()) {
       const std::string_view name = child.name();
       if (name == "w:txbxContent") {
-        VisitStory(child);
+        Story box = {.number = kBoxesStory};
+        VisitBlocks(child, styles_.document_default(), &box);
         while (const pugi::xml_node block = child.first_child())
           *last = last->parent().insert_move_after(block, *last);
       } else if (name == "w:r" || name == "m:r") {
@@ -179,7 +214,7 @@ class WordPass {
         if (!is_hidden) VisitRuns(child, paragraph, story, last);
         story->runs.MakePlain(child, is_hidden);
         is_any_visible |= !is_hidden;
-      } else {
+      } else if (!IsHiddenShape(child)) {
         is_any_visible |= VisitRuns(child, paragraph, story, last);
       }
     }
@@ -187,6 +222,7 @@ class WordPass {
   }
 
   void VisitParagraph(pugi::xml_node paragraph, const WordFormat& around, Story* story) {
+    JoinFollowing(paragraph);
     pugi::xml_node properties = paragraph.child("w:pPr");
     if (properties.empty()) properties = paragraph.prepend_child("w:pPr");
     std::string_view style = WordValue(properties, "w:pStyle");
@@ -199,7 +235,7 @@ class WordPass {
     // A hidden paragraph counts, which is how Word skips numbers. A deleted one does not.
     properties.remove_child("w:numPr");
     const pugi::xml_node end = properties.child("w:rPr");
-    if (!end.child("w:del").empty() || !end.child("w:moveFrom").empty()) return;
+    if (HasDeletedEnd(paragraph)) return;
     const std::optional<WordLabel> label = numbering_.Count(format, style, story->number);
     if (label.has_value() && (has_text || !IsHidden(end, format)))
       WriteLabel(*label, format, properties);
@@ -222,9 +258,10 @@ class WordPass {
 
   const WordStyles styles_;
   WordNumbering numbering_;
-  int story_count_ = 0;
+  int story_count_ = kBoxesStory + 1;
   int columns_left_ = kMaxAllColumns;
   bool has_embedded_document_ = false;
+  bool has_unread_sign_ = false;
 };
 
 // The name of the part that the part `source` relates to with this type. Otherwise `usual`.

@@ -2,6 +2,7 @@
 
 #include <fmt/core.h>
 
+#include <algorithm>
 #include <cstdint>
 #include <pugixml.hpp>
 #include <utility>
@@ -70,6 +71,37 @@ std::string_view AddressOfField(std::string_view instruction) {
   return rest.starts_with('\\') ? "" : rest.substr(0, rest.find(' '));
 }
 
+bool IsFieldOf(std::string_view instruction, std::initializer_list<std::string_view> kinds) {
+  instruction = TrimLeft(instruction);
+  const std::string_view kind = instruction.substr(0, instruction.find(' '));
+  return std::ranges::any_of(kinds,
+                             [kind](std::string_view one) { return EqualsIgnoreCase(kind, one); });
+}
+
+// Empty for the font Symbol, which pandoc knows.
+std::string TextOfSymbol(pugi::xml_node symbol) {
+  constexpr uint32_t kRightArrow = 0xE0, kFirstSurrogate = 0xD800;
+  const uint32_t code = ParseNumber<uint32_t>(symbol.attribute("w:char").value(), 16).value_or(0);
+  const std::string_view font = symbol.attribute("w:font").value();
+  if (font == "Symbol") return "";
+  if (const std::string_view tick = TickWithCode(code, font); !tick.empty())
+    return std::string(tick);
+  if (font == "Wingdings" && code % kSymbolCodes == kRightArrow) return "→";
+  if (code < ' ' || code >= kFirstSurrogate || font.find("dings") != std::string_view::npos)
+    return std::string(kUnreadSign);
+  std::string text;
+  AppendUtf8(code, &text);
+  return text;
+}
+
+// pandoc knows only one of the two ways to raise a run.
+void MarkRaised(pugi::xml_node properties) {
+  const bool is_raised =
+      WordNumber(properties, "w:position").value_or(0) > 0 && !properties.child("w:sz").empty();
+  if (is_raised && properties.child("w:vertAlign").empty())
+    properties.append_child("w:vertAlign").append_attribute("w:val") = "superscript";
+}
+
 bool DescribesPicture(pugi::xml_node node) {
   return std::string_view(node.name()).ends_with(":docPr");
 }
@@ -90,6 +122,8 @@ std::string_view TickOf(std::string_view character, std::string_view font) {
   return TickWithCode(DecodeUtf8(character, 0).code_point, font);
 }
 
+bool IsSilentField(std::string_view instruction) { return IsFieldOf(instruction, {"SET", "ASK"}); }
+
 void SetWordText(pugi::xml_node element, const std::string& text) {
   element.append_attribute("xml:space") = "preserve";
   element.text() = text.c_str();
@@ -97,11 +131,24 @@ void SetWordText(pugi::xml_node element, const std::string& text) {
 
 std::string WordRuns::TakeFieldMark(pugi::xml_node mark) {
   const std::string_view type = mark.attribute("w:fldCharType").value();
-  if (type == "begin") open_fields_.push_back({.choice = ChoiceOfForm(mark.child("w:ffData"))});
-  if (type != "end" || open_fields_.empty()) return "";
+  if (type == "begin") {
+    const bool is_hidden =
+        !open_fields_.empty() && !(shows_runs() && open_fields_.back().has_result);
+    open_fields_.push_back(
+        {.choice = ChoiceOfForm(mark.child("w:ffData")), .is_hidden = is_hidden});
+  }
+  if (open_fields_.empty()) return "";
+  if (type == "separate") {
+    open_fields_.back().has_result = true;
+    open_fields_.back().is_hidden |= IsSilentField(open_fields_.back().instruction);
+  }
+  if (type != "end") return "";
   const Field field = std::move(open_fields_.back());
   open_fields_.pop_back();
-  if (field.result.empty()) return field.choice;
+  if (field.is_hidden) return "";
+  const bool is_drawn = IsFieldOf(
+      field.instruction, {"SYMBOL", "EQ", "LISTNUM", "AUTONUM", "AUTONUMLGL", "AUTONUMOUT"});
+  if (field.result.empty()) return is_drawn ? std::string(kUnreadSign) : field.choice;
   const std::string_view address = AddressOfField(field.instruction);
   return address.empty() || address == Trim(field.result) ? "" : fmt::format(" ({})", address);
 }
@@ -111,7 +158,7 @@ void WordRuns::MakePlain(pugi::xml_node run, bool is_hidden) {
   for (pugi::xml_node next = run.first_child(); !next.empty();) {
     const pugi::xml_node child = std::exchange(next, next.next_sibling());
     const std::string_view name = child.name();
-    std::string_view tick;
+    std::string sign;
     if (name == "w:fldChar") {
       ReplaceByText(child, TakeFieldMark(child));
     } else if (name == "w:instrText") {
@@ -126,14 +173,16 @@ void WordRuns::MakePlain(pugi::xml_node run, bool is_hidden) {
           child.find_node(DescribesPicture).attribute("descr").value();
       ReplaceByText(child, description.empty() ? "" : fmt::format(" ({}) ", description));
     } else if (name == "w:sym") {
-      const auto code = ParseNumber<uint32_t>(child.attribute("w:char").value(), 16);
-      tick = TickWithCode(code.value_or(0), child.attribute("w:font").value());
+      sign = TextOfSymbol(child);
+    } else if (name == "w:t" && !shows_runs()) {
+      run.remove_child(child);
     } else if (name == "w:t" && !is_hidden) {
       if (!open_fields_.empty()) open_fields_.back().result += child.text().get();
-      tick = TickOf(child.text().get(), font);
+      sign = TickOf(child.text().get(), font);
     }
-    if (!tick.empty()) ReplaceByText(child, std::string(tick));
+    if (!sign.empty()) ReplaceByText(child, sign);
   }
+  MarkRaised(run.child("w:rPr"));
   if (is_hidden) run.remove_children();
 }
 

@@ -14,6 +14,9 @@ class xml_node;
 
 namespace kvasir {
 
+// Stands for what Word draws or computes itself, so that its neighbours do not join.
+inline constexpr std::string_view kUnreadSign = "\uFFFD";
+
 class WordRuns {
  public:
   // Empties a hidden run. REQUIRES: the runs within it have been seen, and its text boxes are empty.
@@ -25,8 +28,11 @@ class WordRuns {
     std::string instruction = {};
     std::string result = {};
     std::string choice = {};  // A form's tick or entry, which no run has.
+    bool has_result = false;  // Its instruction has ended.
+    bool is_hidden = false;   // It is silent, or lies in a hidden field or in an instruction.
   };
 
+  bool shows_runs() const { return open_fields_.empty() || !open_fields_.back().is_hidden; }
   // Returns the text that stands for a w:fldChar.
   std::string TakeFieldMark(pugi::xml_node mark);
 
@@ -35,6 +41,9 @@ class WordRuns {
 
 // The tick or the box that this character is in this font. Otherwise empty.
 std::string_view TickOf(std::string_view character, std::string_view font);
+
+// Whether a field with this instruction keeps a value that the page does not show.
+bool IsSilentField(std::string_view instruction);
 
 // Fills a w:t, so that its blanks count.
 void SetWordText(pugi::xml_node element, const std::string& text);
