@@ -22,6 +22,7 @@ class FolderRecord {
   // Reads the record, if there is one.
   explicit FolderRecord(std::string folder);
 
+  bool exists() const { return !saved_.empty() || !mounts_.empty(); }
   // The mounts that lead to the folder's documents now.
   std::vector<Mount> CurrentMounts() const;
   // Fails if a recorded disk is not mounted, and says what to do.

@@ -156,8 +156,9 @@ void Library::Read(Entry& entry) {
 // Collects the conversions that have ended, and starts others. Returns the pause until the next turn.
 TimeUs Library::TendConversions() {
   const TimeUs now = clock_.Now();
-  ConversionSlots first_tries(2, 8), retries(1, 4);
+  ConversionSlots first_tries(2, 8), edits(2, 4), retries(1, 4);
   const auto slots_of = [&](const Entry& entry) -> ConversionSlots& {
+    if (entry.shown->state == FileState::kChanged) return edits;
     return entry.shown->is_in_first_try() ? first_tries : retries;
   };
   std::vector<Entry*> waiting;
@@ -182,7 +183,7 @@ TimeUs Library::TendConversions() {
   if (table_.text_bytes() > kMaxBytes) return kIdleTurnPauseUs;
   for (const bool is_awaited : {true, false}) {
     for (Entry* const entry : waiting) {
-      if (!first_tries.has_room() && !retries.has_room()) break;
+      if (!first_tries.has_room() && !edits.has_room() && !retries.has_room()) break;
       if (IsAwaited(*entry) != is_awaited || !slots_of(*entry).has_room()) continue;
       entry->conversion =
           std::make_unique<Conversion>(maker_, entry->shown, entry->hash_of_bytes.value(), now);
@@ -230,7 +231,8 @@ void Library::TendIndex(bool has_read_all) {
   }
   if (!is_published_ && !is_open_) is_open_ = HasEndedFirstScan();
   // A file that is still unread may be one that was renamed, and then needs its kept text.
-  if (has_read_all) Tidy();
+  const bool may_lack_disk = !has_tidied_ && table_.entries().empty() && !folder_.is_recorded();
+  if (has_read_all && !may_lack_disk) Tidy();
   if (is_open_ && index_.IsSaveDue(clock_.Now(), table_.text_bytes()) && MaySaveIndex())
     index_.Save();
 }

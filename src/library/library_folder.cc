@@ -62,7 +62,7 @@ StatusOr<std::vector<DocumentFile>> LibraryFolder::ListMounted() {
     if (!files.ok()) return files;
     const std::vector<Mount> earlier = std::exchange(mounts, record_->CurrentMounts());
     if (mounts != earlier) continue;
-    record_->Record(mounts);
+    if (!files->empty() || record_->exists()) record_->Record(mounts);
     return files;
   }
 }

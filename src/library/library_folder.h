@@ -42,6 +42,8 @@ class LibraryFolder {
   void SuspectChange() { suspects_change_ = true; }
   bool IsListingDue();
 
+  // False while it has never had a file, and so may be the empty mount point of a missing disk.
+  bool is_recorded() const { return record_.has_value() && record_->exists(); }
   bool hangs() const { return clock_.Now() - kPatienceUs >= call_begun_at_.load(); }
 
  private:

@@ -175,6 +175,37 @@ TEST_F(LibraryTest, AClearEndsTheAnswersOfADeletedFolder) {
   EXPECT_TRUE(library_->HasErased(*old, clear_count));
 }
 
+TEST_F(LibraryTest, AnEmptyFolderWithoutARecordErasesNoText) {
+  Put("a.html", "zorilla");
+  Start();
+  ASSERT_TRUE(Reaches("a.html", FileState::kReady));
+  library_.reset();
+  std::filesystem::remove_all(work_ / "state");
+  std::filesystem::rename(folder_, work_ / "disk");
+  std::filesystem::create_directory(folder_);
+  for (int start = 0; start < 2; ++start) {
+    Start();
+    Follow();
+  }
+  Put("../bin/pandoc", "#!/bin/sh\nexit 1\n");
+  std::filesystem::permissions(work_ / "bin/pandoc", std::filesystem::perms::owner_all);
+  std::filesystem::rename(work_ / "disk", folder_);
+  Start();
+  EXPECT_EQ(Answer("Zorilla?"), "zorilla");
+}
+
+TEST_F(LibraryTest, NewFilesThatHangDelayNoEdit) {
+  Put("a.html", "zorilla");
+  Start();
+  ASSERT_TRUE(Reaches("a.html", FileState::kReady));
+  for (int i = 0; i < 8; ++i) Put(fmt::format("{}.html", i), fmt::format("HANG {}", i));
+  for (int i = 0; i < 8; ++i) Pass(2'000'000);
+  Put("a.html", "zorilla again");
+  Follow();
+  ASSERT_TRUE(Reaches("a.html", FileState::kReady));
+  EXPECT_EQ(Answer("Zorilla?"), "zorilla again");
+}
+
 TEST_F(LibraryTest, TheKernelsNoticeOfAChangeNeedsNoRegularListing) {
   Start();
   Put("new.txt", "quokkas");

@@ -105,8 +105,8 @@ TEST_F(MemoryStoreTest, HoldsTheBlocksThatWereUsedLast) {
     const uint32_t first = static_cast<uint32_t>(rng.Below(kPrefixes)) * kLength;
     if (rng.Below(4) != 0) {
       const auto index = static_cast<uint32_t>(rng.Below(kLength));
+      if (model.contains(first + index)) continue;  // Lending would make room for it.
       Offer(first + index, index);
-      if (model.contains(first + index)) continue;
       if (model.size() == kRoom) {
         model.erase(std::ranges::min_element(model, {}, [](auto& each) { return each.second; }));
         ++evicted;
@@ -130,6 +130,14 @@ TEST_F(MemoryStoreTest, HoldsTheBlocksThatWereUsedLast) {
   EXPECT_GT(evicted, 100u);
   EXPECT_EQ(store_->numbers().blocks, kRoom);
   EXPECT_EQ(store_->numbers().evicted_blocks, evicted);
+}
+
+TEST_F(MemoryStoreTest, ASecondOfferOfABlockIsIgnored) {
+  Open(1, 64 << 10);
+  Offer(0, 0);
+  Offer(0, 0);
+  EXPECT_EQ(store_->numbers().stored_blocks, 1U);
+  ExpectBytes(Load(0, 1), 0);
 }
 
 TEST_F(MemoryStoreTest, LoadedBlocksOutliveTheirEviction) {

@@ -174,12 +174,14 @@ class SystemConvertersTest(LibraryCase):
 
     def test_what_a_word_processor_does_not_store_as_text_joins_no_numbers(self):
         odt = ('<text:p>secret<text:hidden-paragraph text:is-hidden="true"/></text:p>'
-               '<text:p><text:a>10<text:tab/>15</text:a> <text:bookmark-ref>20<text:tab/>25</text:bookmark-ref></text:p>')
-        read = self.read({"signs.docx": signs(), "link.odt": odt_file(odt),
+               '<text:p><text:a>10<text:tab/>15</text:a> <text:bookmark-ref>20<text:tab/>25</text:bookmark-ref></text:p>'
+               '<text:p>7 <text:span text:style-name="Greek">m</text:span>g <text:span text:style-name="Greek">\uf057</text:span></text:p>')
+        greek = '<style:style style:name="Greek" style:family="text"><style:text-properties style:font-name="Symbol"/></style:style>'
+        read = self.read({"signs.docx": signs(), "link.odt": odt_file(odt, greek),
                           "path.pdf": pdf_of(line(50, r"CORP\\ann \\\\files\\2026"))})
         self.assertEqual(read["signs.docx"]["words"], "Fee 50 30 10\u201315→20\ufffd25 10<sup>6</sup> 1. Notice is 30 days 1. First 2. Second")
         self.assertIn("symbols or fields", read["signs.docx"]["warning"])
-        self.assertEqual(re.findall(r"\w+", read["link.odt"]["text"]), ["10", "15", "20", "25"])
+        self.assertEqual(re.findall(r"\w+", read["link.odt"]["text"]), ["10", "15", "20", "25", "7", "\u03bcg", "\u03a9"])
         self.assertEqual(read["path.pdf"]["words"], r"CORP\ann \\files\2026")
 
     def test_an_odt_file_has_no_wrong_number(self):

@@ -9,6 +9,8 @@ namespace kvasir {
 namespace {
 
 constexpr TimeUs kMaxAskingUs = 5'000'000, kKnownForUs = 5'000'000;
+// A library's scan waits for the answer, so a program that hangs is asked rarely.
+constexpr TimeUs kHangKnownForUs = 300'000'000;
 
 StatusOr<ProgramRelease> AskForRelease(const ConverterProgram& program,
                                        const std::atomic<bool>& stops) {
@@ -52,12 +54,14 @@ StatusOr<ProgramRelease> InstalledProgram::Release(const std::atomic<bool>& stop
     MutexLock lock(mutex_);
     if (SteadyClock().Now() < known_until_) return release_;
   }
+  const TimeUs asked_at = SteadyClock().Now();
   StatusOr<ProgramRelease> release = AskForRelease(program_, stops);
   // A missing program costs nothing to look for, and a stop is only the caller's.
   if (absl::IsNotFound(release.status()) || stops.load()) return release;
   MutexLock lock(mutex_);
   release_ = release;
-  known_until_ = SteadyClock().Now() + kKnownForUs;
+  const TimeUs now = SteadyClock().Now();
+  known_until_ = now + (now - asked_at < kMaxAskingUs ? kKnownForUs : kHangKnownForUs);
   return release;
 }
 

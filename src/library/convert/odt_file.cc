@@ -9,6 +9,7 @@
 #include <utility>
 
 #include "library/convert/office_archive.h"
+#include "library/convert/symbol_font.h"
 
 namespace kvasir {
 namespace {
@@ -54,6 +55,7 @@ std::string_view WhatOldPandocMisreads(pugi::xml_node body) {
 
 struct OdtStyles {
   std::set<std::string> hidden;
+  std::map<std::string, bool> has_symbol_font;        // For the styles that name a font.
   std::map<std::string, std::set<int>> plain_levels;  // By list style.
 };
 
@@ -74,6 +76,16 @@ void AddOdtStyles(pugi::xml_node root, OdtStyles* styles) {
     const bool has_hidden_base =
         styles->hidden.contains(style.attribute("style:parent-style-name").value());
     if (display == "none" || (display.empty() && has_hidden_base)) styles->hidden.insert(name);
+    const std::string_view font =
+        style.child("style:text-properties").attribute("style:font-name").value();
+    const auto base =
+        styles->has_symbol_font.find(style.attribute("style:parent-style-name").value());
+    if (!font.empty()) {
+      // A second declaration of a font gets a number.
+      styles->has_symbol_font[name] = font.substr(0, font.find_first_of("0123456789")) == "Symbol";
+    } else if (base != styles->has_symbol_font.end()) {
+      styles->has_symbol_font[name] = base->second;
+    }
     for (const pugi::xml_node level : style.children()) {
       if (IsPlainLevel(level))
         styles->plain_levels[name].insert(level.attribute("text:level").as_int());
@@ -101,6 +113,7 @@ bool CountsPlainly(pugi::xml_node list) {
 struct OdtPlace {
   std::string list_style = {};
   int list_level = 0;
+  bool has_symbol_font = false;
   pugi::xml_node paragraph = {};  // Or the outermost drawing, if that lies in no paragraph.
 };
 
@@ -170,6 +183,11 @@ void MakeOdtPlain(pugi::xml_node parent, const OdtStyles& styles, const OdtPlace
     if (leaves_drawing) place.paragraph.parent().insert_move_before(child, place.paragraph);
     OdtPlace within = place;
     if (leaves_drawing) within.paragraph = {};
+    if (IsOdtParagraph(name)) within.has_symbol_font = false;
+    const auto font = styles.has_symbol_font.find(child.attribute("text:style-name").value());
+    if (font != styles.has_symbol_font.end()) within.has_symbol_font = font->second;
+    if (child.type() == pugi::node_pcdata && place.has_symbol_font)
+      child.set_value(TextInSymbolFont(child.value()).c_str());
     if (IsOdtParagraph(name) || (name.starts_with("draw:") && place.paragraph.empty()))
       within.paragraph = child;
     if (name == "text:list") {

@@ -14,6 +14,7 @@
 #include "library/convert/word_numbering.h"
 #include "library/convert/word_runs.h"
 #include "library/convert/word_styles.h"
+#include "text/utf8.h"
 
 namespace kvasir {
 namespace {
@@ -139,7 +140,7 @@ bool IsHiddenShape(pugi::xml_node shape) {
 }
 
 bool HasUnreadSign(pugi::xml_node element) {
-  return std::string_view(element.value()).find(kUnreadSign) != std::string_view::npos;
+  return std::string_view(element.value()).find(kReplacementUtf8) != std::string_view::npos;
 }
 
 // Visits the paragraphs in the order in which Word counts them.
@@ -161,7 +162,7 @@ class WordPass {
     if (has_embedded_document_)
       omissions.emplace_back("an embedded document is left out; open and save the file in Word");
     if (has_unread_sign_)
-      omissions.push_back(fmt::format("some symbols or fields appear as {}", kUnreadSign));
+      omissions.push_back(fmt::format("some symbols or fields appear as {}", kReplacementUtf8));
     if (!numbering_.unknown_format().empty())
       omissions.push_back(fmt::format("its numbers of the format {} are written as digits",
                                       numbering_.unknown_format()));

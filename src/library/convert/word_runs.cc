@@ -88,7 +88,7 @@ std::string TextOfSymbol(pugi::xml_node symbol) {
     return std::string(tick);
   if (font == "Wingdings" && code % kSymbolCodes == kRightArrow) return "→";
   if (code < ' ' || code >= kFirstSurrogate || font.find("dings") != std::string_view::npos)
-    return std::string(kUnreadSign);
+    return std::string(kReplacementUtf8);
   std::string text;
   AppendUtf8(code, &text);
   return text;
@@ -148,7 +148,7 @@ std::string WordRuns::TakeFieldMark(pugi::xml_node mark) {
   if (field.is_hidden) return "";
   const bool is_drawn = IsFieldOf(
       field.instruction, {"SYMBOL", "EQ", "LISTNUM", "AUTONUM", "AUTONUMLGL", "AUTONUMOUT"});
-  if (field.result.empty()) return is_drawn ? std::string(kUnreadSign) : field.choice;
+  if (field.result.empty()) return is_drawn ? std::string(kReplacementUtf8) : field.choice;
   const std::string_view address = AddressOfField(field.instruction);
   return address.empty() || address == Trim(field.result) ? "" : fmt::format(" ({})", address);
 }

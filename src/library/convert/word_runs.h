@@ -1,5 +1,5 @@
 // WordRuns: turns what pandoc drops from the runs of a Word file into ordinary text: fields, ticks and
-// ruby. A picture leaves only its description. It must see the runs of a story in their order.
+// ruby. A picture leaves only its description, and a sign that only Word can draw leaves U+FFFD. It must see the runs of a story in their order.
 // Thread: one at a time.
 #ifndef KVASIR_LIBRARY_CONVERT_WORD_RUNS_H_
 #define KVASIR_LIBRARY_CONVERT_WORD_RUNS_H_
@@ -13,9 +13,6 @@ class xml_node;
 }  // namespace pugi
 
 namespace kvasir {
-
-// Stands for what Word draws or computes itself, so that its neighbours do not join.
-inline constexpr std::string_view kUnreadSign = "\uFFFD";
 
 class WordRuns {
  public:
