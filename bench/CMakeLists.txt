@@ -1,6 +1,7 @@
 # The benchmarks in C++. See docs/dev/BENCH_METHODS.md for their commands.
-foreach(name engine_bench schema_bench)
-  add_executable(${name} ${name}.cc)
+foreach(source engine/engine_bench.cc schema_bench.cc)
+  cmake_path(GET source STEM name)
+  add_executable(${name} ${source})
   target_link_libraries(${name} PRIVATE kvasir_engine)
   kvasir_use_headers(${name} product)
 endforeach()

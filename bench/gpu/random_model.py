@@ -6,7 +6,7 @@ import random
 import struct
 import sys
 
-from shapes import Llama, Role, Value
+from model_shapes import Llama, Role, Value
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "tools"))
 import gguf_file

@@ -28,14 +28,14 @@ from collections.abc import Callable, Sequence
 import pack
 import random_model
 import serving
-import shapes
+import model_shapes
 import speed
 import streams
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 KVASIR, GPU_TEST, GATE_TEST = (ROOT / "build/release" / name for name in ("kvasir", "src/gpu/gpu_test", "tests/gate_test"))
 USUAL_PARTS = ("gates", "sanitizer", "8B", "1B")
-PARTS = ("gates", "sanitizer", *shapes.SHAPES, "serve")
+PARTS = ("gates", "sanitizer", *model_shapes.SHAPES, "serve")
 LIMIT_S = 590
 SHARDS = 4
 SANITIZED = ((GPU_TEST, "*EveryTiling/R8:*EveryTiling/Q4_K:*EveryTiling/F16"),
@@ -99,7 +99,7 @@ class Bench:
         with concurrent.futures.ThreadPoolExecutor(len(commands)) as pool:
             list(pool.map(lambda command: self.run(command, KVASIR_GPU="1"), commands))
 
-    def measure(self, name: str, shape: shapes.Llama, mix: str) -> None:
+    def measure(self, name: str, shape: model_shapes.Llama, mix: str) -> None:
         with tempfile.TemporaryDirectory() as folder:
             model, rotated = pathlib.Path(folder, f"{mix}.gguf"), pathlib.Path(folder, "R8.gguf")
             random_model.write(shape, mix, model)
@@ -115,7 +115,7 @@ class Bench:
     def serve(self) -> None:
         with tempfile.TemporaryDirectory() as folder:
             model, rotated = pathlib.Path(folder, "Q8_0.gguf"), pathlib.Path(folder, "R8.gguf")
-            random_model.write(shapes.SHAPES["8B"][1], "Q8_0", model)
+            random_model.write(model_shapes.SHAPES["8B"][1], "Q8_0", model)
             self.run([KVASIR, "quantize", model, rotated, "R8", "--allow-requantize"])
             environment = self.environment(KVASIR) | {"XDG_CACHE_HOME": folder}
             ours = serving.of_kvasir([KVASIR, "serve", rotated, "--fast", "--device", "gpu"], environment)
@@ -159,7 +159,7 @@ def main() -> int:
     for part, work in (("gates", bench.gates), ("sanitizer", bench.sanitize)):
         if part in parts:
             bench.attempt(part, work)
-    for name, shape, mixes in (entry for part, entry in shapes.SHAPES.items() if part in parts):
+    for name, shape, mixes in (entry for part, entry in model_shapes.SHAPES.items() if part in parts):
         for mix in mixes:
             bench.attempt(f"{name}, {mix}", functools.partial(bench.measure, name, shape, mix))
     if "serve" in parts:

@@ -11,10 +11,10 @@ import statistics
 import tempfile
 
 import random_model
-import shapes
+import model_shapes
 import streams
 
-TINY = shapes.Llama(layers=1, width=32, heads=1, kv_heads=1, head=32, ffn=32, tokens=512)
+TINY = model_shapes.Llama(layers=1, width=32, heads=1, kv_heads=1, head=32, ffn=32, tokens=512)
 TOKENS = 200
 PROTOCOLS = {"chat": ("/v1/chat/completions", "max_tokens"), "messages": ("/v1/messages", "max_tokens"),
              "responses": ("/v1/responses", "max_output_tokens"), "ollama": ("/api/chat", "options")}
