@@ -149,12 +149,12 @@ class Tree(unittest.TestCase):
 
     def test_the_size_of_the_users_manual(self):
         self.write("docs/" + "dev/A.md", "word " * 40_000)
-        for number in range(33):
+        for number in range(35):
             self.write(f"docs/api/{number}.md", "word " * 1_000)
-        self.write("SECURITY.md", "word " * 17_000)
+        self.write("SECURITY.md", "word " * 16_500)
         self.assertEqual(self.check("docs"), "")
         self.write("CHANGELOG.md", "word")
-        self.assertRegex(self.check("docs"), r"has 35 pages.*\n.*has 50,001 words")
+        self.assertRegex(self.check("docs"), r"has 37 pages.*\n.*has 51,501 words")
 
     def test_the_size_of_the_developers_pages(self):
         self.write("docs/" + "dev/A.md", "word " * (47_000 - len(TABLE.split())))
