@@ -270,7 +270,7 @@ StatusOr<DocumentIndex::Scores> DocumentIndex::Rank(const std::string& query) co
   return scores;
 }
 
-// Of equal ones, it takes the first by name. REQUIRES: there is one.
+// If scores are equal, the first document by name wins. REQUIRES: `scores` is not empty.
 size_t DocumentIndex::BestOf(const Scores& scores) const {
   auto best = scores.begin();
   for (auto next = scores.begin(); next != scores.end(); ++next) {

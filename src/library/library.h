@@ -112,7 +112,7 @@ class Library {
   FileTable table_;
   KeptIndex index_;
   std::optional<KnownCuts> known_cuts_;  // From the last start. Empty after the first index.
-  std::string fault_;                    // Of the last listing, or of the index since then.
+  std::string fault_;                    // Why the last listing or indexing failed; else empty.
   std::vector<std::string> slow_names_;  // The files whose conversions are slow.
   bool is_open_ = false;
   bool is_indexed_ = false;              // The index has the documents of the table.

@@ -53,7 +53,8 @@ class LibraryFolder {
   const Clock& clock_;
   ExcludedPaths excluded_;
   std::optional<FolderRecord> record_;  // From the first listing on.
-  const Descriptor events_;             // Of inotify. Without it, only the regular listings remain.
+  // Receives inotify's events. If it is invalid, only the periodic listings find changes.
+  const Descriptor events_;
   bool suspects_change_ = false;
   TimeUs may_list_at_ = 0;
   TimeUs must_list_at_ = 0;

@@ -66,7 +66,7 @@ StatusOr<Converted> RunMupdf(std::string_view pdf, const char* format,
 // MuPDF sees that a character is raised by comparing it with the first of its line. So it misses a
 // footnote's own mark, and "¹20 days" becomes "120 days". Only the format `html` has lines and sizes.
 struct LeadingMarks {
-  size_t digit_count = 0;  // Of the whole document.
+  size_t digit_count = 0;  // Counts across all pages.
   std::set<size_t>
       numbers;  // The digits that are marks. The document's first digit has the number 0.
 };

@@ -70,7 +70,7 @@ void RemoveWrappers(pugi::xml_node parent) {
 
 constexpr int kMaxColumns = 63;    // As in Word.
 constexpr int kColumnWidth = 100;  // Any will do, but pandoc divides by their sum.
-// Of all tables together. A few bytes can ask for many columns.
+// Limits the columns of all tables together, because a few bytes of XML can ask for many.
 constexpr int kMaxAllColumns = 1'000'000;
 
 void MakeGap(pugi::xml_node cell, int column_count) {

@@ -21,7 +21,7 @@ struct WordLabel {
   int level = 0;
   bool is_bullet = false;
   std::string text = {};  // Such as "2.1" or "(a)", or the character of a bullet.
-  std::string font = {};  // Of a bullet.
+  std::string font = {};  // The font in which a bullet is drawn.
 };
 
 class WordNumbering {
