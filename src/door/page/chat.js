@@ -9,6 +9,7 @@ import { reuseBar, showCache, showReuse } from './reuse.js';
 import { chats, newChat, reload, requestOf, save, showSaved } from './saved.js';
 import { getJson, owner, streamChat } from './server.js';
 import { baseOf, editSettings, firstEncoder, hasChoice, lacksModel, libraryOf, modelChoice, modelOf, offerModels, settingsAfter } from './settings.js';
+import { checkSources, showSources, sourcesOfChunk } from './sources.js';
 import { keep, recall } from './tab.js';
 import { addVersion, showVersion } from './versions.js';
 
@@ -65,11 +66,6 @@ function authorLine({ model, base, uninvoked }) {
   return make('span', 'author dim', `Answered by ${uninvoked ? note : model}`);
 }
 
-function documentLine(id) {
-  const show = button(id.slice(id.indexOf('/') + 1), () => libraryOf(id) && showDocuments(libraryOf(id), chooseDocument, id));
-  return make('span', 'author dim', 'Answered from ', show);
-}
-
 // How much of a long prompt has been read. Nothing if that takes only a moment.
 function readingLine({ total, cache, processed, time_ms: spent, left_ms: left }) {
   if (processed >= total || !(spent + left >= 1000)) return '';
@@ -93,6 +89,7 @@ function versionButtons(index) {
     scroll.scrollTop = top;
     const steps = [...log.children[index].querySelectorAll('.versions :enabled')];
     steps.at(to > at ? -1 : 0).focus();
+    checkChat();
     view.onchange();
   }), { ariaLabel, disabled: !versions[to] });
   return [make('span', 'versions', step('‹', 'Earlier version', at - 1), `${at + 1}/${versions.length}`,
@@ -109,7 +106,8 @@ function showMessage(index) {
                    make('div', 'actions', button('Edit', () => edit(element, index)), ...versionButtons(index)));
   } else {
     element.append(make('details', '', make('summary', '', 'Thinking'), make('p')), make('div', 'text'),
-                   make('div', 'actions'));
+                   make('div', 'sources'), make('div', 'actions'));
+    showSources(element.querySelector('.sources'), message, chooseDocument);
     fillAnswer(element, index);
   }
   return element;
@@ -124,7 +122,7 @@ function showText(element, message) {
 
 function fillAnswer(element, index) {
   const message = chat.messages[index];
-  const [, , body, actions] = element.children;
+  const [, , body, , actions] = element.children;
   showText(element, message);
   actions.replaceChildren();
   if (element.classList.toggle('writing', running.has(chat) && index === chat.messages.length - 1)) {
@@ -134,8 +132,7 @@ function fillAnswer(element, index) {
   if (message.problem) body.append(make('p', 'problem', message.problem));
   if (message.isTooLong) body.append(make('p', 'dim', 'Your next message is sent without this question and its files.'));
   const isAmbiguous = message.hadChoice || chat.messages.some(({ model }) => model && model !== message.model);
-  if (message.document) actions.append(documentLine(message.document));
-  else if (message.model && (message.uninvoked || isAmbiguous)) actions.append(authorLine(message));
+  if (!message.sources && message.model && (message.uninvoked || isAmbiguous)) actions.append(authorLine(message));
   if (message.reuse) actions.append(reuseLine(message));
   else if (!message.content && !message.problem) actions.append(make('span', 'unanswered dim', 'Stopped before the answer began.'));
   if (message.content) actions.append(copyButton(message.content));
@@ -151,6 +148,11 @@ function showChat() {
   if (!log.children.length) log.append(isConnected ? welcome : opening);
   scroll.scrollTop = scroll.scrollHeight;
   showReuse(chat.messages.findLast((message) => message.reuse)?.reuse);
+}
+
+// A request to a library whose model is not loaded would load it, perhaps in place of another.
+function checkChat() {
+  if (isConnected) checkSources(chat.messages, (library) => !states.size || states.get(library) === 'loaded');
 }
 
 function edit(element, index) {
@@ -212,6 +214,13 @@ async function answerFrom(index) {
     showText(shown(), message);
     if (follow) scroll.scrollTop = scroll.scrollHeight;
   };
+  const setSources = (sources) => {
+    message.sources = sources;
+    if (!shown()) return;
+    const follow = isAtEnd();
+    showSources(shown().querySelector('.sources'), message, chooseDocument);
+    if (follow) scroll.scrollTop = scroll.scrollHeight;
+  };
   try {
     await findModels();  // After a restart, a server with one model would answer under any name.
     const model = own.model = modelOf(own);
@@ -222,7 +231,7 @@ async function answerFrom(index) {
       if (event.system_fingerprint !== '') loading.remove();  // Empty chunks come while it loads.
       const { delta, finish_reason: end } = event.choices?.[0] || {};
       if (delta && !message.model) Object.assign(message, { model, base: baseOf(model), hadChoice: hasChoice() });
-      if (event.kvasir && libraryOf(model) && event.model !== model) message.document = event.model;
+      if (event.sources && libraryOf(model)) setSources(sourcesOfChunk(event, model));
       if (event.kvasir?.adapter?.start === null) message.uninvoked = true;
       if (end === 'length') message.end = 'cut off';
       message.thinking += delta?.reasoning_content || delta?.reasoning || '';
@@ -256,7 +265,8 @@ async function answerFrom(index) {
   const follow = isAtEnd();
   fillAnswer(element, index);
   if (follow) scroll.scrollTop = scroll.scrollHeight;
-  announce.textContent = element.children[2].textContent;
+  announce.textContent = joined(element.children[2].textContent, element.querySelector('.unmatched')?.textContent);
+  checkChat();
 }
 
 function setRunning(own, control) {
@@ -376,6 +386,7 @@ function openChat(other) {
   showSend();
   keepDraft();
   showChat();
+  checkChat();
   showModel();
   showCache(false);
   view.onchange();
@@ -453,6 +464,7 @@ restoreAttachments(false);
 view.hasModels = findModels().catch(() => { /* The first question asks again. */ }).then(() => {
   isConnected = true;
   opening.replaceWith(welcome);
+  checkChat();
   // A link names the model of a new chat. A reload must not begin another.
   const linked = new URLSearchParams(location.search).get('model');
   if (!linked || performance.getEntriesByType('navigation')[0]?.type === 'reload') return;

@@ -1,8 +1,9 @@
 // The conversations that this browser keeps, and the dialog that finds, opens, renames, exports and deletes them.
 //
 // A chat: {id, title, renamed, settings, model, day, messages, blocks, changed, owner}. A message: {role, content, pictures,
-// files, thinking, reuse, end, problem, isTooLong, versions, document}. `document` names the one from which a library has
-// answered. `model` is the one that the page chose, if the settings name none.
+// files, thinking, reuse, end, problem, isTooLong, versions, sources}. `sources` are the quotes that a library gave to the
+// model (documents.js); older chats have only the id of one `document`.
+// `model` is the one that the page chose, if the settings name none.
 // `day` is that of the first question. Templates that print the date keep it, so the chat stays cached after midnight.
 // `blocks` names the last cached block of each prompt, by which the picture of the cache recognises the chat.
 // Each chat has an item of its own in localStorage, so that tabs do not overwrite each other's. The API key is never
