@@ -56,9 +56,12 @@ void ServedLibrary::AwaitFirstScan(TimeUs deadline) const {
     std::this_thread::sleep_for(std::chrono::milliseconds(5));
 }
 
-void ServedLibrary::Check(std::shared_ptr<const LibraryFile> file, std::function<void(bool)> done) {
-  checker_.Post(
-      [file = std::move(file), done = std::move(done)] { done(IsReadableAsListed(file->file)); });
+void ServedLibrary::Check(std::vector<std::shared_ptr<const LibraryFile>> files,
+                          std::function<void(std::shared_ptr<const LibraryFile>)> done) {
+  checker_.Post([files = std::move(files), done = std::move(done)] {
+    const auto changed = std::ranges::find_if_not(files, IsReadableAsListed, &LibraryFile::file);
+    done(changed != files.end() ? *changed : nullptr);
+  });
 }
 
 std::shared_ptr<const ServedLibrary::States> ServedLibrary::states() const {

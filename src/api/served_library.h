@@ -35,8 +35,9 @@ class ServedLibrary {
   // Returns when the first scan has ended, or at that time of the steady clock.
   void AwaitFirstScan(TimeUs deadline) const;
 
-  // Calls `done` on another thread, with the result of IsReadableAsListed.
-  void Check(std::shared_ptr<const LibraryFile> file, std::function<void(bool)> done);
+  // Calls `done` on another thread, with the first of the files that is not IsReadableAsListed, or null.
+  void Check(std::vector<std::shared_ptr<const LibraryFile>> files,
+             std::function<void(std::shared_ptr<const LibraryFile>)> done);
   bool checks_hang() const { return checker_.busy_us() >= LibraryFolder::kPatienceUs; }
   std::vector<std::string> Troubles() const { return library_->Troubles(checks_hang()); }
 

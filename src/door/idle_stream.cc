@@ -7,6 +7,7 @@
 #include "protocol/ollama/ollama.h"
 #include "protocol/openai/choices_writer.h"
 #include "protocol/responses/settings.h"
+#include "protocol/sse.h"
 
 namespace kvasir {
 namespace {
@@ -17,6 +18,14 @@ void Renumber(uint64_t number, std::string* event) {
   if (at == std::string::npos) return;
   const size_t begin = at + kMember.size();
   event->replace(begin, event->find_first_of(",}", begin) - begin, std::to_string(number));
+}
+
+// An opening event is dropped, but a message's may end with a library's sources. Empty without those.
+std::string PingWithSourcesOf(std::string_view opening) {
+  const size_t begin = opening.find(R"(,"sources":)");
+  if (!opening.starts_with("event: message_start\n") || begin == std::string_view::npos) return "";
+  return SseEvent("ping", fmt::format(R"({{"type":"ping"{}}})",
+                                      opening.substr(begin, opening.rfind(']') + 1 - begin)));
 }
 
 }  // namespace
@@ -72,7 +81,7 @@ std::string IdleStream::Splice(std::string_view bytes) {
       const bool opens = event.starts_with("event: message_start\n") ||
                          event.starts_with("event: response.created\n");
       awaits_opening_ = !opens && !RemoveFirstRole(&event);
-      if (opens) continue;
+      if (opens) event = PingWithSourcesOf(event);
     }
     if (event.starts_with("event:")) {
       Renumber(stream_->sent(), &event);

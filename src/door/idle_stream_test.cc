@@ -40,6 +40,15 @@ TEST(IdleStream, TheClientSeesTheStreamOfOneServer) {
   }
 }
 
+TEST(IdleStream, TheSourcesOfADroppedOpeningComeInAPing) {
+  IdleStream idle("/v1/messages", "", {.random = 7}, 0);
+  idle.NextEvents();
+  const std::string sources = R"("sources":[{"document":"a.txt","text":"[1]"}])";
+  EXPECT_EQ(
+      idle.Splice("event: message_start\ndata: {\"message\":{\"content\":[]," + sources + "}}\n\n"),
+      "event: ping\ndata: {\"type\":\"ping\"," + sources + "}\n\n");
+}
+
 TEST(IdleStream, AStreamThatHasBegunIsNotOpenedAgain) {
   const std::string all = StreamOfServer("/v1/responses", 0);
   const size_t opening = all.find("event: response.output_item.added");

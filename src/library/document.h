@@ -5,6 +5,7 @@
 #include <cstdint>
 #include <memory>
 #include <string>
+#include <string_view>
 #include <vector>
 
 namespace kvasir {
@@ -28,6 +29,7 @@ struct Document {
   std::string warning = {};
   std::string missing_package = {};
 
+  std::string_view title() const { return std::string_view(name).substr(0, name.rfind('.')); }
   uint64_t text_bytes() const {
     uint64_t bytes = 0;
     for (const Part& part : parts) bytes += part.text.size();
@@ -37,6 +39,9 @@ struct Document {
 };
 
 struct ChosenPart {
+  std::string_view text() const { return document->parts[number].text; }
+  bool operator==(const ChosenPart&) const = default;
+
   std::shared_ptr<const Document> document;
   uint32_t number = 0;  // In its `parts`.
 };

@@ -1,84 +1,56 @@
 #include "library/document_index.h"
 
 #include <algorithm>
+#include <bit>
 #include <cmath>
-#include <set>
+#include <map>
 #include <tuple>
 #include <unordered_set>
-#include <utility>
 
 #include "base/strings.h"
-#include "library/parts.h"
+#include "library/quote.h"
 #include "library/search_words.h"
+#include "library/stemmer.h"
 
 namespace kvasir {
 namespace {
 
-// The table keeps no text. Thai needs its marks, which are separators by default.
-constexpr const char* kCreatePassages = R"(
-CREATE VIRTUAL TABLE passages USING fts5(words, content = '',
-  tokenize = "porter unicode61 remove_diacritics 2 categories 'L* N* M*'"))";
 constexpr const char* kCreateParts =
     "CREATE TABLE parts(first_row INTEGER PRIMARY KEY, end_row, document, number)";
-constexpr std::string_view kAddPassage = "INSERT INTO passages (rowid, words) VALUES (?, ?)";
+constexpr std::string_view kAddPassage =
+    "INSERT INTO passages (rowid, words, name) VALUES (?, ?, ?)";
 // As the table has no text, it must be told the words that a row had.
 constexpr std::string_view kRemovePassage =
-    "INSERT INTO passages (passages, rowid, words) VALUES ('delete', ?, ?)";
+    "INSERT INTO passages (passages, rowid, words, name) VALUES ('delete', ?, ?, ?)";
 
 // FTS5 gives no weight to a word that half of all rows have. In a library of two documents, that is the
 // very subject of one. So there is an empty row for each passage, from this number on.
 constexpr int64_t kFirstEmptyRow = int64_t{1} << 40;
 
-// About a paragraph. Shorter ones are joined, so that a heading lies with its text.
-constexpr uint32_t kPassageBytes = 1200;
-// These bound the time of one choice. A word in more passages says little, and ranking them is slow.
-constexpr size_t kMaxQuestions = 32, kMaxQuestionWords = 128;
+// A word in more passages says little, and ranking them is slow.
 constexpr int64_t kMaxPassagesOfWord = 1000;
-// A chat moves for a lead of this many words that only one passage has. docs/dev/NAMED_PROMPTS.md has
-// the measurement.
-constexpr double kLeadInRareWords = 1.3;
+constexpr double kWeightOfGeneralWords = 0.25;
+constexpr double kPartsPerRareWord = 100;
 
-// Questions abound in these, but a small library may have them in only a few passages.
-constexpr std::string_view kFillerWords =
-    " a about an and any are as at be been but by can could did do does for from had has have how "
-    "i if in is it its me my of on or our please s should so tell than that the their them there "
-    "these they this those to was we were what when where which who whom whose why will with "
-    "would you your ";
-
-void AppendSearchWords(std::string_view text, std::string* words) {
-  for (const std::string& word : SearchWords(text)) words->append(word).push_back(' ');
-}
-
-// In a long message, the question stands before or after the pasted text.
-std::vector<std::string> WordsOfQuestion(std::string_view question) {
-  std::vector<std::string> words = SearchWords(question);
-  if (words.size() > kMaxQuestionWords)
-    words.erase(words.begin() + kMaxQuestionWords / 2, words.end() - kMaxQuestionWords / 2);
-  return words;
-}
-
-// The words of each passage. They begin with those of the document's name.
-std::vector<std::string> RowsOfPart(const ChosenPart& part) {
-  const Document& document = *part.document;
-  std::string name_words;
-  AppendSearchWords(document.name.substr(0, document.name.rfind('.')), &name_words);
-  const auto bytes_of = [](std::string_view text) { return static_cast<uint32_t>(text.size()); };
-  std::vector<std::string> rows;
-  for (const Document::Part& passage :
-       CutIntoParts(document.parts[part.number].text, kPassageBytes, bytes_of)) {
-    AppendSearchWords(passage.text, &rows.emplace_back(name_words));
-  }
-  return rows;
-}
+std::string IndexedWords(std::string_view text) { return JoinTexts(SearchWords(text), " "); }
 
 // A word has no quote in it, so quoting keeps it text.
-std::set<std::string> TermsOfQuestion(std::string_view question) {
-  std::set<std::string> terms;
-  for (const std::string& word : WordsOfQuestion(question)) {
-    if (kFillerWords.find(fmt::format(" {} ", word)) == std::string_view::npos)
-      terms.insert(fmt::format("\"{}\"", word));
-  }
-  return terms;
+std::string TermOf(const std::string& word) { return fmt::format("\"{}\"", word); }
+
+// As BM25 has it, with the empty rows.
+double WeightOfWord(double matching_passages, double all_passages) {
+  return std::log((2 * all_passages - matching_passages + 0.5) / (matching_passages + 0.5));
+}
+
+double RarityOfWord(double matching_parts, double all_parts) {
+  if (matching_parts <= 1) return 1;
+  return std::min(
+      1.0, std::log(all_parts / matching_parts) / std::log(std::min(all_parts, kPartsPerRareWord)));
+}
+
+bool RanksBefore(const RankedPassage& one, const RankedPassage& other) {
+  return std::tie(other.score, one.part.document->name, one.part.number, one.number) <
+         std::tie(one.score, other.part.document->name, other.part.number, other.number);
 }
 
 }  // namespace
@@ -95,6 +67,10 @@ Status DocumentIndex::Load(std::string_view bytes, const Documents& documents) {
   KV_RETURN_IF_ERROR(database_.Open(bytes));
   database_.DefineTest("is_in_scope", [this](int64_t row) { return IsInScope(row); });
   if (bytes.empty()) {
+    // The table keeps no text.
+    static const std::string kCreatePassages =
+        "CREATE VIRTUAL TABLE passages USING fts5(words, name, content = '', tokenize = " +
+        Stemmer::TokenizeOption() + ")";
     KV_RETURN_IF_ERROR(database_.Run(kCreatePassages).status());
     return database_.Run(kCreateParts).status();
   }
@@ -155,11 +131,12 @@ Status DocumentIndex::Update(const Documents& documents, const std::atomic<bool>
 
 Status DocumentIndex::AddRows(const std::shared_ptr<const Document>& document,
                               std::vector<IndexedPart>* added) {
+  const std::string name = IndexedWords(document->title());
   for (uint32_t number = 0; number < document->parts.size(); ++number) {
     const ChosenPart part = {document, number};
     const int64_t first_row = next_row_;
-    for (const std::string& words : RowsOfPart(part))
-      KV_RETURN_IF_ERROR(Write(kAddPassage, {next_row_++, words}));
+    for (const Quote& passage : PassagesOf(part))
+      KV_RETURN_IF_ERROR(Write(kAddPassage, {next_row_++, IndexedWords(passage.text()), name}));
     added->push_back({part, first_row, next_row_});
     KV_RETURN_IF_ERROR(Write("INSERT INTO parts VALUES (?, ?, ?, ?)",
                              {first_row, next_row_, document->name, int64_t{number}}));
@@ -170,8 +147,9 @@ Status DocumentIndex::AddRows(const std::shared_ptr<const Document>& document,
 Status DocumentIndex::RemoveRows(const IndexedPart& indexed) {
   has_removed_rows_ = true;
   int64_t row = indexed.first_row;
-  for (const std::string& words : RowsOfPart(indexed.part))
-    KV_RETURN_IF_ERROR(Write(kRemovePassage, {row++, words}));
+  const std::string name = IndexedWords(indexed.part.document->title());
+  for (const Quote& passage : PassagesOf(indexed.part))
+    KV_RETURN_IF_ERROR(Write(kRemovePassage, {row++, IndexedWords(passage.text()), name}));
   return Write("DELETE FROM parts WHERE first_row = ?", {indexed.first_row});
 }
 
@@ -180,7 +158,7 @@ Status DocumentIndex::PadRows(int64_t count) {
   const int64_t earlier_count = std::exchange(empty_row_count_, count);
   const std::string_view sql = count > earlier_count ? kAddPassage : kRemovePassage;
   for (int64_t i = std::min(count, earlier_count); i < std::max(count, earlier_count); ++i)
-    KV_RETURN_IF_ERROR(Write(sql, {kFirstEmptyRow + i, ""}));
+    KV_RETURN_IF_ERROR(Write(sql, {kFirstEmptyRow + i, "", ""}));
   return OkStatus();
 }
 
@@ -190,7 +168,7 @@ Status DocumentIndex::Write(std::string_view sql, SqliteStatements::Values value
 }
 
 // FTS5 only marks a removed row, whose words stay until the next merge. A copy is merged, so that no
-// choice waits for it.
+// search waits for it.
 Status DocumentIndex::Save(const std::function<void(std::string_view)>& write) const {
   std::string_view bytes;  // Only this thread changes them.
   {
@@ -221,7 +199,7 @@ bool DocumentIndex::IsInScope(int64_t row) const {
 }
 
 DocumentIndex::Scope DocumentIndex::ScopeOf(std::string_view path) const {
-  if (path.empty()) return {};
+  if (path.empty()) return {.part_count = std::ssize(parts_), .passage_count = passage_count_};
   Scope scope = {INT64_MAX, -1};
   for (const IndexedPart& indexed : parts_) {
     const std::string& name = indexed.part.document->name;
@@ -229,76 +207,128 @@ DocumentIndex::Scope DocumentIndex::ScopeOf(std::string_view path) const {
     if (!scope.has_part.back()) continue;
     scope.first_row = std::min(scope.first_row, indexed.first_row);
     scope.last_row = indexed.end_row - 1;
+    ++scope.part_count;
+    scope.passage_count += indexed.end_row - indexed.first_row;
   }
   return scope;
 }
 
-StatusOr<DocumentIndex::Scores> DocumentIndex::Score(const std::string& question) const {
-  std::vector<std::string> rare, common;
-  for (const std::string& term : TermsOfQuestion(question)) {
-    KV_ASSIGN_OR_RETURN(
-        const int64_t passage_count,
-        database_.Run("SELECT count(*) FROM (SELECT 1 FROM passages(?) "
-                      "WHERE rowid BETWEEN ? AND ? AND is_in_scope(rowid) LIMIT ?)",
-                      {term, scope_.first_row, scope_.last_row, kMaxPassagesOfWord + 1}));
-    if (passage_count > 0) (passage_count <= kMaxPassagesOfWord ? rare : common).push_back(term);
-  }
-  if (!rare.empty()) return Rank(JoinTexts(rare, " OR "));
-  if (common.empty()) return Scores();
-  // The passages that have all common words are usually few, and so are ranked much sooner.
-  KV_ASSIGN_OR_RETURN(Scores scores, Rank(JoinTexts(common, " AND ")));
-  return scores.empty() ? Rank(JoinTexts(common, " OR ")) : std::move(scores);
+StatusOr<std::vector<int64_t>> DocumentIndex::RowsWith(const std::string& query,
+                                                       int64_t max_count) const {
+  std::vector<int64_t> rows;
+  const auto add = [&rows](const SqliteStatements::Row& row) { rows.push_back(row.Number(0)); };
+  KV_RETURN_IF_ERROR(database_
+                         .Run("SELECT rowid FROM passages(?) "
+                              "WHERE rowid BETWEEN ? AND ? AND is_in_scope(rowid) LIMIT ?",
+                              {query, scope_.first_row, scope_.last_row, max_count}, add)
+                         .status());
+  return rows;
 }
 
-StatusOr<DocumentIndex::Scores> DocumentIndex::Rank(const std::string& query) const {
-  std::vector<std::pair<int64_t, double>> rows;
-  const auto add = [&rows](const SqliteStatements::Row& row) {
-    rows.emplace_back(row.Number(0), row.Real(1));
+// A common word has no rarity. Its first rows would give one, but depend on the order in which the
+// documents came.
+StatusOr<DocumentIndex::Terms> DocumentIndex::Weigh(const std::set<std::string>& words,
+                                                    bool is_specific,
+                                                    std::vector<WeighedWord>* weighed) const {
+  Terms terms;
+  for (const std::string& word : words) {
+    KV_ASSIGN_OR_RETURN(const std::vector<int64_t> rows,
+                        RowsWith(TermOf(word), kMaxPassagesOfWord + 1));
+    const bool is_rare = std::ssize(rows) <= kMaxPassagesOfWord;
+    if (!rows.empty()) (is_rare ? terms.rare : terms.common).push_back(TermOf(word));
+    std::vector<std::optional<size_t>> parts;
+    for (const int64_t row : rows) parts.push_back(PartOfRow(row));
+    const auto part_count = std::unique(parts.begin(), parts.end()) - parts.begin();
+    const auto all_passages = static_cast<double>(scope_.passage_count);
+    const double weight = WeightOfWord(std::min<double>(rows.size(), all_passages), all_passages);
+    weighed->push_back({word, is_specific ? weight : kWeightOfGeneralWords * weight,
+                        is_rare ? RarityOfWord(static_cast<double>(part_count),
+                                               static_cast<double>(scope_.part_count))
+                                : 0,
+                        is_specific});
+  }
+  return terms;
+}
+
+StatusOr<DocumentIndex::Scores> DocumentIndex::Score(const Terms& terms) const {
+  if (!terms.rare.empty()) return Score(JoinTexts(terms.rare, " OR "));
+  if (terms.common.empty()) return Scores();
+  // The passages that have all common words are usually few, and so are ranked much sooner.
+  KV_ASSIGN_OR_RETURN(Scores scores, Score(JoinTexts(terms.common, " AND ")));
+  return scores.empty() ? Score(JoinTexts(terms.common, " OR ")) : std::move(scores);
+}
+
+StatusOr<DocumentIndex::Scores> DocumentIndex::Score(const std::string& query) const {
+  Scores scores;
+  const auto add = [&scores](const SqliteStatements::Row& row) {
+    scores.emplace_back(row.Number(0), row.Real(1));
   };
   KV_RETURN_IF_ERROR(database_
                          .Run("SELECT rowid, -bm25(passages) FROM passages(?) "
-                              "WHERE rowid BETWEEN ? AND ? AND is_in_scope(rowid)",
+                              "WHERE rowid BETWEEN ? AND ? AND is_in_scope(rowid) ORDER BY rowid",
                               {query, scope_.first_row, scope_.last_row}, add)
                          .status());
-  Scores scores;
-  for (const auto& [row, score] : rows) {
-    const std::optional<size_t> part = PartOfRow(row);
-    if (!part.has_value()) continue;
-    double& best = scores[*part];
-    best = std::max(best, score);
-  }
   return scores;
 }
 
-// If scores are equal, the first document by name wins. REQUIRES: `scores` is not empty.
-size_t DocumentIndex::BestOf(const Scores& scores) const {
-  auto best = scores.begin();
-  for (auto next = scores.begin(); next != scores.end(); ++next) {
-    if (next->second < best->second) continue;
-    const ChosenPart &one = parts_[next->first].part, &other = parts_[best->first].part;
-    if (next->second > best->second ||
-        std::tie(one.document->name, one.number) < std::tie(other.document->name, other.number))
-      best = next;
-  }
-  return best->first;
-}
-
-StatusOr<std::optional<ChosenPart>> DocumentIndex::Choose(std::span<const std::string> questions,
-                                                          std::string_view path) const {
-  if (questions.empty()) return std::nullopt;
+StatusOr<Ranking> DocumentIndex::Rank(const QuestionWords& question, std::string_view path) const {
   MutexLock lock(mutex_);
   scope_ = ScopeOf(path);
-  // BM25 weighs a word that n of N rows have by ln((N - n + 0.5) / (n + 0.5)).
-  const double row_count = 2.0 * static_cast<double>(passage_count_);
-  const double lead = kLeadInRareWords * std::log((row_count - 0.5) / 1.5);
-  std::optional<size_t> chosen;
-  for (const std::string& question : questions.last(std::min(questions.size(), kMaxQuestions))) {
-    KV_ASSIGN_OR_RETURN(Scores scores, Score(question));
-    if (scores.empty()) continue;
-    const size_t best = BestOf(scores);
-    if (!chosen.has_value() || scores[best] > scores[*chosen] + lead) chosen = best;
+  Ranking ranking;
+  KV_ASSIGN_OR_RETURN(const Terms specific, Weigh(question.specific, true, &ranking.words));
+  KV_ASSIGN_OR_RETURN(const Terms general, Weigh(question.general, false, &ranking.words));
+  KV_ASSIGN_OR_RETURN(const Scores scores, Score(question.is_vague() ? general : specific));
+  Scores additions;
+  if (!question.is_vague()) {
+    KV_ASSIGN_OR_RETURN(additions, Score(Terms{general.rare, {}}));
   }
-  return chosen.has_value() ? std::optional(parts_[*chosen].part) : std::nullopt;
+  for (auto [row, score] : scores) {
+    const std::optional<size_t> place = PartOfRow(row);
+    if (!place.has_value()) continue;
+    const auto added = std::ranges::lower_bound(additions, row, {}, &Scores::value_type::first);
+    if (added != additions.end() && added->first == row)
+      score += kWeightOfGeneralWords * added->second;
+    const IndexedPart& indexed = parts_[*place];
+    ranking.passages.push_back(
+        {indexed.part, static_cast<uint32_t>(row - indexed.first_row), score});
+  }
+  std::ranges::sort(ranking.passages, RanksBefore);
+  return ranking;
+}
+
+StatusOr<std::vector<RankedPassage>> DocumentIndex::Search(const std::set<std::string>& words,
+                                                           std::string_view path) const {
+  MutexLock lock(mutex_);
+  scope_ = ScopeOf(path);
+  std::map<int64_t, uint32_t> words_of_row;  // A bit for each word.
+  uint32_t all_words = 0;
+  for (const std::string& word : words) {
+    const uint32_t bit = all_words + 1;
+    KV_ASSIGN_OR_RETURN(const std::vector<int64_t> rows,
+                        RowsWith("words : " + TermOf(word), INT64_MAX));
+    for (const int64_t row : rows) words_of_row[row] |= bit;
+    all_words |= bit;
+  }
+  struct Found {
+    RankedPassage best;
+    uint32_t words = 0;
+  };
+  std::map<std::string_view, Found> by_name;
+  for (const auto& [row, bits] : words_of_row) {
+    const std::optional<size_t> place = PartOfRow(row);
+    if (!place.has_value()) continue;
+    const IndexedPart& indexed = parts_[*place];
+    Found& found = by_name[indexed.part.document->name];
+    found.words |= bits;
+    const double count = std::popcount(bits);
+    if (count > found.best.score)
+      found.best = {indexed.part, static_cast<uint32_t>(row - indexed.first_row), count};
+  }
+  std::vector<RankedPassage> passages;
+  for (const auto& [name, found] : by_name) {
+    if (found.words == all_words) passages.push_back(found.best);
+  }
+  return passages;
 }
 
 }  // namespace kvasir

@@ -42,16 +42,25 @@ class DocumentChoice : public testing::Test {
     return sorted;
   }
 
-  std::string ChosenBy(DocumentIndex& index, const std::vector<std::string>& questions,
-                       std::string_view path = "") const {
+  Ranking RankedBy(DocumentIndex& index, const std::string& question, std::string_view path) const {
     const std::atomic<bool> stops = false;
     EXPECT_TRUE(index.Update(documents(), stops).ok());
-    const std::optional<ChosenPart> part = index.Choose(questions, path).value();
-    return part.has_value() ? part->document->name : "";
+    return index.Rank(QuestionWords(question), path).value();
   }
 
-  std::string Chosen(const std::vector<std::string>& questions, std::string_view path = "") const {
-    return ChosenBy(*index_, questions, path);
+  std::string Chosen(const std::string& question, std::string_view path = "") const {
+    const Ranking ranking = RankedBy(*index_, question, path);
+    return ranking.passages.empty() ? "" : ranking.passages.front().part.document->name;
+  }
+
+  std::vector<std::string> Found(const std::set<std::string>& words,
+                                 std::string_view path = "") const {
+    const std::atomic<bool> stops = false;
+    EXPECT_TRUE(index_->Update(documents(), stops).ok());
+    const std::vector<RankedPassage> passages = index_->Search(words, path).value();
+    std::vector<std::string> names;
+    for (const RankedPassage& passage : passages) names.push_back(passage.part.document->name);
+    return names;
   }
 
   std::string Saved() const {
@@ -68,35 +77,43 @@ std::string Repeated(std::string_view text, size_t count) {
   return JoinTexts(std::vector<std::string>(count, std::string(text)), " ");
 }
 
-TEST_F(DocumentChoice, AChatMovesOnlyForAClearLeadAndTiesGoByName) {
-  Add("a.txt", "otters swim in the rivers");
-  Add("b.txt", "eagles soar mountains");
-  Add("c.txt", "eagles soar mountains");
-  for (int number = 10; number < 90; ++number)
-    Add(fmt::format("d{}.txt", number), "some other words");
-  EXPECT_EQ(Chosen({"What is in the zoo?"}), "");
-  EXPECT_EQ(Chosen({"Zebras?", "An eagle?"}), "b.txt");
-  EXPECT_EQ(Chosen({"Otters?", "Do they soar?"}), "a.txt");
-  EXPECT_EQ(Chosen({"Otters?", "Do eagles soar in mountains?"}), "b.txt");
+TEST_F(DocumentChoice, TiesGoByName) {
+  Add("c.txt", "eagles soar in the mountains");
+  EXPECT_EQ(Chosen("What is in the zoo?"), "");
+  Add("b.txt", "eagles soar in the mountains");
+  EXPECT_EQ(Chosen("An eagle?"), "b.txt");
 }
 
-TEST_F(DocumentChoice, AChatCanMoveInALibraryOfTwoDocuments) {
-  Add("leave.txt", "Everyone has thirty days of leave.");
-  Add("vpn.txt", "To reset the password, call the desk.");
-  EXPECT_EQ(Chosen({"How much leave do I have?", "How do I reset the VPN password?"}), "vpn.txt");
+TEST_F(DocumentChoice, AGeneralWordOnlyDecidesBetweenEqualMatches) {
+  Add("a.txt", "The report of the first quarter.");
+  Add("b.txt", "The report of the second quarter.");
+  Add("c.txt", "Answer in a few words, and get much more.");
+  EXPECT_EQ(Chosen("The second report? Answer in a few words."), "b.txt");
+  EXPECT_EQ(Chosen("Zebras? Answer in a few words."), "");
+  EXPECT_EQ(Chosen("A few words?"), "c.txt");
+}
+
+TEST_F(DocumentChoice, ASearchFindsEachDocumentWhoseTextHasAllTheWords) {
+  for (int number = 1000; number <= 2000; ++number)
+    Add(fmt::format("a/{}.txt", number), "the otter");
+  Add("b/far.txt", "The otters. " + Repeated("Padding lies between them.", 200) + " An eagle.");
+  Add("b/eagle.txt", "The otter.");
+  EXPECT_THAT(Found({"the", "otter", "eagles"}), ElementsAre("b/far.txt"));
+  EXPECT_EQ(Found({"the"}).size(), 1003u);
+  EXPECT_THAT(Found({"otter"}, "b/"), ElementsAre("b/eagle.txt", "b/far.txt"));
 }
 
 TEST_F(DocumentChoice, TheSubjectOfHalfOfTheLibraryOutweighsAChanceWord) {
   Add("leave.txt", Repeated("Paid leave is counted in days.", 120));
   Add("vpn.txt", Repeated("The tunnel needs a password.", 120) + " That is not much.");
-  EXPECT_EQ(Chosen({"How much paid leave do I have?"}), "leave.txt");
+  EXPECT_EQ(Chosen("How much paid leave do I have?"), "leave.txt");
 }
 
 TEST_F(DocumentChoice, AQuestionCountsBeforeAndAfterAPastedText) {
   Add("a.txt", "otters");
   Add("b.txt", "eagles");
-  EXPECT_EQ(Chosen({Repeated("pasted", 500) + " Eagles?"}), "b.txt");
-  EXPECT_EQ(Chosen({"Eagles? " + Repeated("pasted", 500)}), "b.txt");
+  EXPECT_EQ(Chosen(Repeated("pasted", 500) + " Eagles?"), "b.txt");
+  EXPECT_EQ(Chosen("Eagles? " + Repeated("pasted", 500)), "b.txt");
 }
 
 TEST_F(DocumentChoice, CommonWordsFindADocumentEvenIfNoneHasThemAll) {
@@ -105,18 +122,27 @@ TEST_F(DocumentChoice, CommonWordsFindADocumentEvenIfNoneHasThemAll) {
     Add(fmt::format("b{}.txt", number), "payment with other words");
   }
   Add("c.txt", "payment payment");
-  EXPECT_EQ(Chosen({"Contract payment?"}), "c.txt");
+  EXPECT_EQ(Chosen("Contract payment?"), "c.txt");
 }
 
 TEST_F(DocumentChoice, APathKeepsOthersOutWhoseRowsLieAmongItsOwn) {
   Add("a/1.txt", "otters and moles");
   Add("a/1.txt.md", "eagles and moles");
   Add("b/1.txt", "otters otters eagles eagles");
-  EXPECT_EQ(Chosen({"Otters?"}), "b/1.txt");
+  EXPECT_EQ(Chosen("Otters?"), "b/1.txt");
   Add("a/2.txt", "ravens");
-  EXPECT_EQ(Chosen({"Otters?"}, "a/"), "a/1.txt");
-  EXPECT_EQ(Chosen({"Ravens?"}, "a/"), "a/2.txt");
-  EXPECT_EQ(Chosen({"Eagles?"}, "a/1.txt"), "");
+  EXPECT_EQ(Chosen("Otters?", "a/"), "a/1.txt");
+  EXPECT_EQ(Chosen("Ravens?", "a/"), "a/2.txt");
+  EXPECT_EQ(Chosen("Eagles?", "a/1.txt"), "");
+}
+
+std::string Described(const Ranking& ranking) {
+  std::string text;
+  for (const RankedPassage& one : ranking.passages)
+    text += fmt::format("{} {} {}\n", one.part.document->name, one.number, one.score);
+  for (const WeighedWord& one : ranking.words)
+    text += fmt::format("{} {}\n", one.weight, one.rarity);
+  return text;
 }
 
 TEST_F(DocumentChoice, AfterAnyChangesItChoosesAsANewIndexDoes) {
@@ -134,8 +160,10 @@ TEST_F(DocumentChoice, AfterAnyChangesItChoosesAsANewIndexDoes) {
     }
     const std::unique_ptr<DocumentIndex> fresh = DocumentIndex::Open().value();
     for (const char* path : {"", "", "", "0/", "1/"}) {
-      const std::vector<std::string> questions = {words(2), words(6)};
-      ASSERT_EQ(Chosen(questions, path), ChosenBy(*fresh, questions, path)) << round;
+      const std::string question = words(6);
+      ASSERT_EQ(Described(RankedBy(*index_, question, path)),
+                Described(RankedBy(*fresh, question, path)))
+          << round;
     }
     if (round % 10 == 9) index_ = DocumentIndex::Open(Saved(), documents()).value();
   }
@@ -144,10 +172,10 @@ TEST_F(DocumentChoice, AfterAnyChangesItChoosesAsANewIndexDoes) {
 TEST_F(DocumentChoice, ASavedIndexHasNoWordOfADocumentThatHasGone) {
   Add("a.txt", "eagles");
   Add("quokka.txt", "zorilla");
-  EXPECT_EQ(Chosen({"Zorilla?"}), "quokka.txt");
+  EXPECT_EQ(Chosen("Zorilla?"), "quokka.txt");
   EXPECT_THAT(Saved(), HasSubstr("zorilla"));
   by_name_.erase("quokka.txt");
-  EXPECT_EQ(Chosen({"Zorilla?"}), "");
+  EXPECT_EQ(Chosen("Zorilla?"), "");
   for (const char* word : {"zorilla", "quokka"}) EXPECT_THAT(Saved(), Not(HasSubstr(word)));
 }
 

@@ -14,7 +14,7 @@ KnownCuts KeptIndex::FindCuts() const {
 }
 
 std::string KeptIndex::NameOfCopy() const {
-  std::string contents = name_of_cuts_;
+  std::string contents = name_of_cuts_ + "words, name";  // A copy with other columns is not used.
   for (const std::shared_ptr<const Document>& document : documents_)
     contents += document->name + '\0' + document->text_digest + '\0';
   return folder_.NameOfText("passages", contents);

@@ -105,8 +105,8 @@ class LibraryTest : public testing::Test {
     constexpr const char* kKinds[] = {"",        "no match",   "pending", "skipped",
                                       "unknown", "first scan", "failed"};
     const LibraryChoice choice = library_->view()->Choose(path, {&question, 1});
-    if (choice.kind != LibraryChoice::Kind::kPart) return kKinds[static_cast<int>(choice.kind)];
-    const std::string& text = choice.part.document->parts.at(choice.part.number).text;
+    if (choice.kind != LibraryChoice::Kind::kFound) return kKinds[static_cast<int>(choice.kind)];
+    const std::string text(choice.reading.part->text());
     return text.substr(0, text.find('\n'));
   }
 

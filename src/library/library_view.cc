@@ -4,7 +4,9 @@
 #include <optional>
 #include <utility>
 
+#include "library/chat_reader.h"
 #include "library/document_index.h"
+#include "library/quote_finder.h"
 
 namespace kvasir {
 namespace {
@@ -22,8 +24,45 @@ std::string PrefixOfSubfolder(std::string_view path) {
 }
 
 LibraryChoice PendingChoice(const std::string& name, std::shared_ptr<const LibraryFile> file) {
-  return {LibraryChoice::Kind::kPending, fmt::format("it is still reading {}", name),
-          std::move(file)};
+  LibraryChoice choice = {LibraryChoice::Kind::kPending,
+                          fmt::format("it is still reading {}", name)};
+  if (file != nullptr) choice.files.push_back(std::move(file));
+  return choice;
+}
+
+LibraryChoice FailedChoice(const Status& status) {
+  return {LibraryChoice::Kind::kFailed, std::string(MessageOf(status))};
+}
+
+// What a request gets if the index cannot be asked about this path.
+std::optional<LibraryChoice> RefusalOfPath(const LibraryView& view, std::string_view path) {
+  using enum LibraryChoice::Kind;
+  if (view.phase == LibraryView::Phase::kFailed) return {{kFailed, view.problem}};
+  const std::shared_ptr<const LibraryFile> named = view.Find(path);
+  if (view.phase == LibraryView::Phase::kFirstScan && (view.index == nullptr || named == nullptr))
+    return {{kFirstScan, view.problem}};
+  if (!path.empty() && view.Within(path).empty()) return {{kUnknownPath}};
+  if (named == nullptr || named->answers()) return std::nullopt;
+  if (named->state == FileState::kSkipped) return {{kSkipped, named->document->problem}};
+  return PendingChoice(named->file.name, named);
+}
+
+std::string PathInIndex(const LibraryView& view, std::string_view path) {
+  return view.Find(path) != nullptr ? std::string(path) : PrefixOfSubfolder(path);
+}
+
+LibraryChoice ChoiceOf(const LibraryView& view, ChatReading reading) {
+  LibraryChoice choice;
+  for (const std::shared_ptr<const Document>& document : reading.DocumentsRead()) {
+    // The index may be a moment ahead of the view.
+    const std::shared_ptr<const LibraryFile> file = view.Find(document->name);
+    if (file == nullptr || !file->answers() || file->document != document)
+      return PendingChoice(document->name, file);
+    choice.kind = LibraryChoice::Kind::kFound;
+    choice.files.push_back(file);
+  }
+  choice.reading = std::move(reading);
+  return choice;
 }
 
 }  // namespace
@@ -40,28 +79,35 @@ LibraryFiles LibraryView::Within(std::string_view path) const {
 
 LibraryChoice LibraryView::Choose(std::string_view path,
                                   std::span<const std::string> questions) const {
-  using enum LibraryChoice::Kind;
-  if (phase == Phase::kFailed) return {kFailed, problem};
-  const std::shared_ptr<const LibraryFile> named = Find(path);
-  if (phase == Phase::kFirstScan && (index == nullptr || named == nullptr))
-    return {kFirstScan, problem};
-  if (!path.empty() && Within(path).empty()) return {kUnknownPath};
-  if (named != nullptr && named->state == FileState::kSkipped)
-    return {kSkipped, named->document->problem};
-  if (named != nullptr && !named->answers()) return PendingChoice(named->file.name, named);
-  if (named != nullptr && named->document->parts.size() == 1)
-    return {kPart, "", named, {named->document}};
+  if (std::optional<LibraryChoice> refusal = RefusalOfPath(*this, path)) return *std::move(refusal);
+  const std::string scope = PathInIndex(*this, path);
+  ChatReader reader(*index, scope, Within(path));
+  StatusOr<ChatReading> reading = reader.Read(questions);
+  if (!reading.ok()) return FailedChoice(reading.status());
+  if (const std::shared_ptr<const LibraryFile>& unread = reader.unread_file())
+    return PendingChoice(unread->file.name, unread);
+  return ChoiceOf(*this, *std::move(reading));
+}
 
-  const StatusOr<std::optional<ChosenPart>> chosen =
-      index->Choose(questions, named != nullptr ? std::string(path) : PrefixOfSubfolder(path));
-  if (!chosen.ok()) return {kFailed, std::string(MessageOf(chosen.status()))};
-  if (!chosen->has_value() && named == nullptr) return {kNoMatch};
-  const ChosenPart part = chosen->has_value() ? **chosen : ChosenPart{named->document};
-  // The index may be a moment ahead of this view.
-  const std::shared_ptr<const LibraryFile> winner = Find(part.document->name);
-  if (winner == nullptr || !winner->answers() || winner->document != part.document)
-    return PendingChoice(part.document->name, winner);
-  return {kPart, "", winner, part};
+LibraryChoice LibraryView::Search(std::string_view path, const std::set<std::string>& words,
+                                  std::string_view after, size_t max_count) const {
+  if (std::optional<LibraryChoice> refusal = RefusalOfPath(*this, path)) return *std::move(refusal);
+  const StatusOr<std::vector<RankedPassage>> passages =
+      index->Search(words, PathInIndex(*this, path));
+  if (!passages.ok()) return FailedChoice(passages.status());
+  std::vector<WeighedWord> weighed;
+  for (const std::string& word : words) weighed.push_back({word});
+  const Stemmer stemmer;
+  const QuoteFinder finder(stemmer, weighed);
+  ChatReading reading;
+  for (const RankedPassage& passage : *passages) {
+    if (passage.part.document->name <= after || reading.sources.size() == max_count) continue;
+    const std::vector<Quote> best = finder.BestSentences({&passage, 1});
+    // A word that a page's end has divided lies in no single sentence.
+    reading.sources.push_back(best.empty() ? PassagesOf(passage.part)[passage.number]
+                                           : best.front());
+  }
+  return ChoiceOf(*this, std::move(reading));
 }
 
 size_t LibraryView::Count(FileState state) const {

@@ -5,11 +5,13 @@
 
 #include <cstdint>
 #include <memory>
+#include <set>
 #include <span>
 #include <string>
 #include <string_view>
 #include <vector>
 
+#include "library/chat_reading.h"
 #include "library/document.h"
 #include "library/document_files.h"
 
@@ -43,8 +45,8 @@ using LibraryFiles = std::span<const std::shared_ptr<const LibraryFile>>;
 
 struct LibraryChoice {
   enum class Kind : uint8_t {
-    kPart,         // `part` of `file` answers, if that file is still as it was listed.
-    kNoMatch,      // No document shares a word with the questions.
+    kFound,        // `reading` serves, if `files` are still as they were listed.
+    kNoMatch,      // `reading` has no text of any document.
     kPending,      // The document is being read. A later view decides.
     kSkipped,      // The path names a skipped file.
     kUnknownPath,  // The path names nothing.
@@ -54,8 +56,9 @@ struct LibraryChoice {
 
   Kind kind = Kind::kNoMatch;
   std::string reason = {};  // For kPending, kSkipped, kFirstScan and kFailed.
-  std::shared_ptr<const LibraryFile> file = nullptr;  // For kPart, and mostly for kPending.
-  ChosenPart part = {};
+  // For kFound, all that `reading` has text from. For kPending, mostly the awaited one.
+  std::vector<std::shared_ptr<const LibraryFile>> files = {};
+  ChatReading reading = {};
 };
 
 struct LibraryView {
@@ -71,6 +74,10 @@ struct LibraryView {
   LibraryFiles Within(std::string_view path) const;
   // Chooses among those. A path that names a document always gets a part of it.
   LibraryChoice Choose(std::string_view path, std::span<const std::string> questions) const;
+  // Its sources have a sentence of each document with all the words, as far as their names come after
+  // `after`, up to `max_count`. REQUIRES: as for DocumentIndex::Search.
+  LibraryChoice Search(std::string_view path, const std::set<std::string>& words,
+                       std::string_view after, size_t max_count) const;
   size_t Count(FileState state) const;
 
   Phase phase = Phase::kFirstScan;

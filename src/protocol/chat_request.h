@@ -18,6 +18,7 @@
 #include "protocol/adjustments.h"
 #include "protocol/ignored_field.h"
 #include "protocol/open_question.h"
+#include "protocol/sources.h"
 #include "protocol/tool_forms.h"
 #include "request/chat_images.h"
 #include "request/sequence_options.h"
@@ -29,6 +30,7 @@
 namespace kvasir {
 
 class ResponseHistory;
+struct ChatQuotes;
 
 // The images that a request names by URL (api/prompt/image_fetch.h).
 struct FetchedImages {
@@ -157,7 +159,11 @@ struct ChatPromptInput {
   // The text of a named prompt, once it is the first message. Truncation never cuts it.
   // `earlier_tokens` may have it instead.
   std::shared_ptr<const std::string> named_text;
-  std::string document;  // MakePrompt sets it: the one that it has chosen in a library, or empty.
+  // MakePrompt sets these three for a library: the chosen document, the quotes, and those that it shows.
+  std::string document;
+  std::shared_ptr<const ChatQuotes> quotes;
+  Sources sources;
+  uint32_t max_quoted_tokens = UINT32_MAX;  // Quotes make the prompt no longer than this.
   const char* field = "messages";  // The request's field with the conversation, for errors.
 };
 

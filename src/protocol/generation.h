@@ -43,6 +43,7 @@ struct Generation {
   // What replies say about their origin.
   std::string model_name;
   std::string fingerprint;
+  Sources sources;
   int64_t created = 0;                   // Unix time.
   uint64_t random = 0;                   // The source of all ids in the reply.
   const Tokenizer* tokenizer = nullptr;  // Names the tokens of log-probabilities.

@@ -17,7 +17,7 @@ constexpr size_t kNowhere = std::string_view::npos;
 constexpr size_t kMaxLineBytes = 2048;
 constexpr size_t kMaxUsageBytes = 2048;
 // Quotes within JSON strings are escaped, so that such a text is always the name of a member.
-constexpr std::string_view kUsageName = "\"usage\":";
+constexpr std::string_view kUsageName = "\"usage\":", kSourcesName = "\"sources\":";
 
 // The text from the value of the first member `name` on; empty if there is none.
 std::string_view ValueOf(std::string_view json, std::string_view name) {
@@ -135,6 +135,7 @@ void ReplyReader::ReadLines(std::string_view piece) {
 }
 
 void ReplyReader::ReadEvent(std::string_view data) {
+  data = data.substr(0, data.find(kSourcesName));  // Their texts are no tokens.
   const auto has = [data](std::string_view text) { return data.find(text) != kNowhere; };
   bool is_token = false;
   if (IsErrorEvent(data)) {

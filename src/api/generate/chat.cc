@@ -76,6 +76,13 @@ std::optional<ApiError> ReadChat(const ApiCall& call, ChatRequest* request) {
   return call.CheckModelName(request->generation.model);
 }
 
+// A longer prompt fails because of "min_tokens" or "truncate_prompt_tokens".
+uint32_t MaxPromptTokens(const ServedModel& model, const GenerationParameters& parameters) {
+  const int64_t room = int64_t{model.context_tokens} - parameters.sequence.min_new_tokens;
+  const int64_t kept = parameters.truncate_prompt_tokens;
+  return static_cast<uint32_t>(std::max<int64_t>(kept > 0 ? std::min(kept, room) : room, 0));
+}
+
 // Adds the model's system text and examples to the request's messages, and makes the prompt.
 std::optional<ApiError> RenderRequest(const ApiCall& call, PromptUse use, ChatRequest* request,
                                       RenderedChat* chat) {
@@ -86,6 +93,7 @@ std::optional<ApiError> RenderRequest(const ApiCall& call, PromptUse use, ChatRe
   // Finding marks takes time. Without states or windows, they only say what a job's row saves.
   if (!request->generation.flex && model.any_engine().wanted_places() == WantedPlaces::kNone)
     request->prompt.cache_marks = {};
+  request->prompt.max_quoted_tokens = MaxPromptTokens(model, request->generation);
   const size_t named_count = CountEarlierNamedTokens(call, request->prompt);
   if (named_count > 0) request->prompt.named_text = {call.named_prompt, &call.named_prompt->text};
   std::optional<ApiError> error = MakePrompt(call, request->prompt, use, salt, chat);
@@ -225,6 +233,7 @@ void HandleChat(const ApiCall& call) {
   Generation generation = BeginGeneration(call, std::move(request.generation), 1);
   if (!request.prompt.document.empty() && call.begun == nullptr)
     generation.model_name = fmt::format("{}/{}", call.named_prompt->name, request.prompt.document);
+  generation.sources = std::move(request.prompt.sources);
   GenerationParameters& parameters = generation.parameters;
   const size_t tokens = chat.prompt.tokens.size();
   const size_t room = std::max<size_t>(model.context_tokens, tokens + 1) - tokens;

@@ -97,8 +97,7 @@ Generation BeginGeneration(const ApiCall& call, GenerationParameters parameters,
   if (const Adapter* const adapter = generation.adapter.adapter)
     generation.fingerprint += "-" + ToHex(adapter->digest).substr(0, 8);
   // The next server finds the texts by these, if a file is edited before the answer fails over.
-  if (call.documents != nullptr && call.documents->part.has_value())
-    generation.fingerprint += "-" + TagOfPart(*call.documents->part);
+  if (call.documents != nullptr) generation.fingerprint += TagsOfReading(call.documents->reading);
   if (call.named_prompt != nullptr) generation.fingerprint += "-" + call.named_prompt->Tag();
   generation.created = call.service.UnixTime();
   generation.random = call.service.NextRandom();

@@ -4,15 +4,16 @@
 
 #include <algorithm>
 #include <bit>
-#include <iterator>
 #include <memory>
 #include <span>
 #include <utility>
 
 #include "api/answers_tag.h"
 #include "api/handlers.h"
+#include "api/handover/begun_reading.h"
+#include "api/handover/bookmark_text.h"
 #include "api/handover/repetition.h"
-#include "text/utf8.h"
+#include "api/prompt/document_choice.h"
 #include "wire/fields.h"
 #include "wire/frames.h"
 
@@ -25,42 +26,8 @@ constexpr uint64_t kLastSecond = 253'402'300'799;  // The end of the year 9999.
 
 // After the first bookmark, each entry begins with one of these.
 enum BookmarkEntry : uint8_t { kTokenEntry, kPositionEntry, kSentEventsEntry };
-
-template <typename... Numbers>
-void PutNumbers(std::string* out, Numbers... numbers) {
-  (fmt::format_to(std::back_inserter(*out), "{} ", static_cast<uint64_t>(numbers)), ...);
-}
-
-void PutText(std::string* out, std::string_view text) {
-  PutNumbers(out, text.size());
-  out->append(text);
-}
-
-// After a mistake, failed() is true and all values are 0 or empty.
-class BookmarkReader {
- public:
-  explicit BookmarkReader(std::string_view text) : rest_(text) {}
-
-  uint64_t Number(uint64_t max = UINT64_MAX) {
-    const std::optional<uint64_t> number = TakeDecimal(&rest_);
-    failed_ |= !number.has_value() || *number > max;
-    return failed_ ? 0 : *number;
-  }
-  uint32_t Small(uint64_t max = UINT32_MAX) { return static_cast<uint32_t>(Number(max)); }
-  std::string Text() {
-    const uint64_t bytes = Number();
-    std::string text(rest_.substr(0, bytes));
-    rest_.remove_prefix(text.size());
-    failed_ |= text.size() < bytes || RepairUtf8(text) != text;
-    return failed_ ? "" : text;
-  }
-  bool failed() const { return failed_; }
-  std::string_view rest() const { return rest_; }
-
- private:
-  std::string_view rest_;
-  bool failed_ = false;
-};
+// The first bookmark of a library's answer ends with this number and BegunAnswer::quotes.
+constexpr std::string_view kQuotesMark = "3 ";
 
 // Optional numbers are one more than their value, or 0.
 void PutEvent(std::string* out, const TokenEvent& event) {
@@ -147,6 +114,10 @@ std::optional<ApiError> ReadBegunAnswer(ApiCall* call) {
   begun->created = static_cast<int64_t>(reader.Number(kLastSecond));
   begun->model_name = reader.Text();
   begun->fingerprint = reader.Text();
+  if (reader.rest().starts_with(kQuotesMark)) {
+    reader.Number();
+    begun->quotes = reader.Text();
+  }
   if (reader.failed()) return CannotContinue("its start is damaged");
   begun->events = reader.rest();
   begun->start = bookmarks.substr(0, bookmarks.size() - begun->events.size());
@@ -198,6 +169,9 @@ Bookmarks::Bookmarks(const ApiCall& call, const Generation& generation, uint64_t
   PutNumbers(&bookmark_, seed, ::timegm(&local_time), generation.random, generation.created);
   PutText(&bookmark_, generation.model_name);
   PutText(&bookmark_, generation.fingerprint);
+  if (call.documents == nullptr) return;
+  bookmark_ += kQuotesMark;
+  PutText(&bookmark_, BookmarkOfQuotes(call.documents->reading));
 }
 
 std::optional<ApiError> Bookmarks::Replay() {

@@ -10,7 +10,7 @@
 // Bookmarks are input, and may come from another release. They are refused if the digest differs, if
 // an event makes the writer send another number of events, or if the tokens spell another text.
 //
-// Format: decimal numbers, each followed by a blank. A text is its length and its bytes.
+// Format: bookmark_text.h.
 // Thread: the exchange's strand.
 #ifndef KVASIR_API_HANDOVER_BOOKMARKS_H_
 #define KVASIR_API_HANDOVER_BOOKMARKS_H_
@@ -41,6 +41,7 @@ struct BegunAnswer {
   int64_t created = 0;
   std::string model_name;
   std::string fingerprint;
+  std::string quotes;       // From BookmarkOfQuotes, for an answer of a library.
   std::string start;        // The first bookmark.
   std::string events;       // Not checked yet.
   size_t untold_bytes = 0;  // The end of `events` that the router has not got.

@@ -1,8 +1,14 @@
 #include "api/prompt/document_choice.h"
 
+#include <algorithm>
+#include <utility>
+#include <vector>
+
 #include "api/handlers.h"
+#include "api/handover/begun_reading.h"
 #include "api/handover/bookmarks.h"
 #include "api/prompt/named_start.h"
+#include "api/prompt/quoted_chat.h"
 #include "library/library.h"
 
 namespace kvasir {
@@ -11,21 +17,7 @@ namespace {
 // Templates such as SmolLM3's obey these words anywhere in a system message.
 constexpr std::string_view kTemplateSwitches[] = {"/think", "/no_think", "/system_override"};
 
-void DisarmSwitches(const ServedModel& model, std::string* text) {
-  if (!model.chat_template.has_value()) return;
-  for (const std::string_view word : kTemplateSwitches) {
-    if (model.chat_template->source().find(word) == std::string::npos) continue;
-    for (size_t at = text->find(word); at != std::string::npos; at = text->find(word, at))
-      text->insert(at + 1, " ");
-  }
-}
-
 constexpr size_t kDocumentTagDigits = 16;
-
-// Empty if the answer has no document. REQUIRES: call.begun.
-std::string NameOfBegunDocument(const ApiCall& call) {
-  return DocumentName(call.named_prompt->PathIn(call.begun->model_name).value_or(""));
-}
 
 }  // namespace
 
@@ -34,32 +26,25 @@ void NameDocuments(const std::string& asked, ApiCall* call) {
       NamedDocuments{asked, DocumentName(call->named_prompt->PathIn(asked).value_or(""))});
 }
 
-std::optional<ChosenPart> PartOfBegunAnswer(const ApiCall& call, const Library& library) {
-  if (!FailsOver(call) || call.route.endpoint == ApiEndpoint::kDocuments) return std::nullopt;
-  for (const std::shared_ptr<const Document>& version :
-       library.VersionsOf(NameOfBegunDocument(call))) {
-    for (ChosenPart part = {version}; part.number < version->parts.size(); ++part.number) {
-      if (call.begun->fingerprint.find(fmt::format("-{}-", TagOfPart(part))) != std::string::npos)
-        return part;
-    }
-  }
-  return std::nullopt;
-}
-
 LibraryChoice ChooseForCall(const ApiCall& call, const LibraryView& view,
                             std::span<const std::string> questions) {
   LibraryChoice choice = view.Choose(call.documents->path, questions);
   if (call.begun == nullptr) return choice;
   const std::shared_ptr<const LibraryFile> begun = view.Find(NameOfBegunDocument(call));
-  if (begun == nullptr || begun == choice.file || !begun->wins_questions()) return choice;
+  const bool is_chosen = !choice.files.empty() && choice.files.front() == begun;
+  if (begun == nullptr || is_chosen || !begun->wins_questions()) return choice;
   return view.Choose(begun->file.name, questions);
 }
 
 std::optional<ApiError> CheckDocumentIsNotErased(const ApiCall& call) {
   const NamedDocuments* const named = call.documents.get();
-  if (named == nullptr || !named->part.has_value() ||
-      !named->library->HasErased(*named->part->document, named->clear_count))
+  if (named == nullptr || named->library == nullptr ||
+      named->library->clear_count() == named->clear_count)
     return std::nullopt;
+  const auto is_erased = [named](const std::shared_ptr<const Document>& document) {
+    return named->library->HasErased(*document, named->clear_count);
+  };
+  if (std::ranges::none_of(named->reading.DocumentsRead(), is_erased)) return std::nullopt;
   ApiError error = ModelNotFound(Excerpt(named->asked));
   error.message =
       "The answer's document was changed or deleted, and a clear has erased its old text";
@@ -71,13 +56,26 @@ std::string TagOfPart(const ChosenPart& part) {
                      part.number + 1);
 }
 
+std::string TagsOfReading(const ChatReading& reading) {
+  std::string quoted;
+  for (const ChatReading::Turn& turn : reading.turns) {
+    quoted += turn.note;
+    for (const Quote& quote : turn.quotes)
+      quoted.append(quote.part.document->name).append(1, '\0').append(quote.text());
+  }
+  std::string tags;
+  if (!quoted.empty()) tags += "-q" + ToHex(DigestOfText(quoted)).substr(0, kDocumentTagDigits);
+  if (reading.part.has_value()) tags += "-" + TagOfPart(*reading.part);
+  return tags;
+}
+
 std::string BatchTagsOf(const Document& document) {
   return fmt::format("{} {}", ToHex(DigestOfText(document.name)).substr(0, kDocumentTagDigits),
                      document.text_digest.substr(0, kDocumentTagDigits));
 }
 
 void SetDocumentText(const ApiCall& call, ChatPromptInput* input) {
-  const std::optional<ChosenPart>& part = call.documents->part;
+  const std::optional<ChosenPart>& part = call.documents->reading.part;
   const std::string& instruction = call.named_prompt->text;
   input->named_text = std::make_shared<const std::string>(
       part.has_value()
@@ -86,6 +84,21 @@ void SetDocumentText(const ApiCall& call, ChatPromptInput* input) {
                 "{}\n\nNo document of the library matches the question. Say so, and do not guess.",
                 WithoutOuterSpace(instruction)));
   if (part.has_value()) input->document = part->document->name;
+  ChatQuotes quotes = {{call.documents, &call.documents->reading}, QuestionsIn(input->chat)};
+  // Only a bookmark for another request has more turns. Its digest will not fit.
+  if (quotes.reading->turns.size() > quotes.questions.size()) return;
+  quotes.questions.erase(quotes.questions.begin(),
+                         quotes.questions.end() - std::ssize(quotes.reading->turns));
+  input->quotes = std::make_shared<const ChatQuotes>(std::move(quotes));
+}
+
+void DisarmSwitches(const ServedModel& model, std::string* text) {
+  if (!model.chat_template.has_value()) return;
+  for (const std::string_view word : kTemplateSwitches) {
+    if (model.chat_template->source().find(word) == std::string::npos) continue;
+    for (size_t at = text->find(word); at != std::string::npos; at = text->find(word, at))
+      text->insert(at + 1, " ");
+  }
 }
 
 std::string TextOfPart(const ServedModel& model, const std::string& instruction,
@@ -95,7 +108,7 @@ std::string TextOfPart(const ServedModel& model, const std::string& instruction,
   if (document.parts.size() > 1)
     text += fmt::format(", part {} of {}", part.number + 1, document.parts.size());
   text += "\n\n";
-  text += WithoutOuterSpace(document.parts[part.number].text);
+  text += WithoutOuterSpace(part.text());
   DisarmSwitches(model, &text);
   return fmt::format("{}\n\n{}", WithoutOuterSpace(instruction), text);
 }

@@ -22,30 +22,31 @@ struct NamedDocuments {
   std::string path;   // As for LibraryView::Within.
   // WithDocument sets the rest. An answer that fails over gets no view.
   std::shared_ptr<const LibraryView> view = nullptr;
-  std::optional<ChosenPart> part = std::nullopt;  // nullopt: no document matches.
+  ChatReading reading = {};
   std::shared_ptr<const Library> library = nullptr;
-  uint64_t clear_count = 0;  // The library's, from before the part was chosen.
+  uint64_t clear_count = 0;  // The library's, from before the texts were chosen.
 };
 
 // An answer may finish with an old text, but not after a clear of its library.
 std::optional<ApiError> CheckDocumentIsNotErased(const ApiCall& call);
-
-// The part with which an answer that fails over has begun, even if its file has changed since.
-// nullopt for any other call, and if this server does not know that text.
-std::optional<ChosenPart> PartOfBegunAnswer(const ApiCall& call, const Library& library);
 
 // LibraryView::Choose within the call's documents. An answer that has begun keeps its document, even
 // if this server has further ones by now.
 LibraryChoice ChooseForCall(const ApiCall& call, const LibraryView& view,
                             std::span<const std::string> questions);
 
-// Sets the `named_text` and `document` of `input`. REQUIRES: the call has passed WithDocument.
+// Sets the `named_text`, `document` and `quotes` of `input`. REQUIRES: the call has passed WithDocument.
 void SetDocumentText(const ApiCall& call, ChatPromptInput* input);
 
-// For an answer's fingerprint. It changes with the text. Thread: any.
+// It changes with the text. Thread: any.
 std::string TagOfPart(const ChosenPart& part);
+// For an answer's fingerprint: a tag for the quotes and one for the part, each after a dash, if it has them.
+std::string TagsOfReading(const ChatReading& reading);
 // The value of kDocumentField. Thread: any.
 std::string BatchTagsOf(const Document& document);
+
+// Breaks up the words of a document that the chat template would obey. Thread: any.
+void DisarmSwitches(const ServedModel& model, std::string* text);
 
 // The system text for one part, after the library's instruction. Thread: any.
 std::string TextOfPart(const ServedModel& model, const std::string& instruction,

@@ -1,4 +1,4 @@
-// Finds the document for a request to a library, and makes sure that its file is unchanged.
+// Finds the texts for a request to a library, and makes sure that their files are unchanged.
 //
 // A request waits for up to ten seconds while its document is being read, and then gets 503. It never
 // gets an old text, or another document in its place. The wait takes no HTTP worker.
@@ -11,8 +11,11 @@
 #include <vector>
 
 #include "api/handlers.h"
+#include "api/handover/begun_reading.h"
 #include "api/prompt/document_choice.h"
+#include "api/prompt/quoted_chat.h"
 #include "api/served_library.h"
+#include "api/status/document_query.h"
 #include "io/folder_disk.h"
 #include "protocol/cache/kv_schema.h"
 #include "protocol/openai/schema.h"
@@ -32,11 +35,8 @@ struct AskedChat {
 
 std::vector<std::string> QuestionsOf(const ChatPromptInput& input) {
   std::vector<std::string> questions;
-  if (!input.chat.messages.is(jinja::Kind::kSequence)) return questions;
-  for (const jinja::Value& message : input.chat.messages.items()) {
-    if (StringMember(message, "role") == "user")
-      questions.emplace_back(StringMember(message, "content"));
-  }
+  for (const jinja::Value& message : QuestionsIn(input.chat))
+    questions.emplace_back(StringMember(message, "content"));
   return questions;
 }
 
@@ -85,29 +85,39 @@ class DocumentWait : public std::enable_shared_from_this<DocumentWait> {
     if (asked_.cache_salt.has_value()) call_.generation = NoteUseOfRoot(call_, *asked_.cache_salt);
   }
 
-  void Start() {
-    const std::optional<ChosenPart> begun = PartOfBegunAnswer(call_, library_);
-    begun.has_value() ? Finish(begun) : Decide();
+  void Decide() {
+    if (std::optional<ChatReading> begun = ReadingOfBegunAnswer(call_, library_))
+      return Finish(*std::move(begun));
+    // This comes before the view, which then is at least as new as that listing.
+    const bool has_listed = listing_.has_value() && library_.HasListed(*listing_);
+    view_ = library_.view();
+    Follow(Choose(), has_listed);
   }
 
  private:
   static constexpr TimeUs kWaitUs = 10'000'000;
   static constexpr std::chrono::milliseconds kPollTime{20};
 
-  void Decide() {
+  // A wrong query searches nothing, and the handler reports it.
+  LibraryChoice Choose() const {
+    DocumentQuery query;
+    if (call_.route.endpoint != ApiEndpoint::kDocuments || ReadDocumentQuery(call_, &query) ||
+        query.words.empty())
+      return ChooseForCall(call_, *view_, asked_.questions);
+    // One more shows whether the list goes on.
+    return view_->Search(call_.documents->path, query.words, query.after, query.limit + 1);
+  }
+
+  void Follow(const LibraryChoice& choice, bool has_listed) {
     using enum LibraryChoice::Kind;
-    // This comes before the view, which then is at least as new as that listing.
-    const bool has_listed = listing_.has_value() && library_.HasListed(*listing_);
-    view_ = library_.view();
-    const LibraryChoice choice = ChooseForCall(call_, *view_, asked_.questions);
     if (choice.kind == kFailed) return Refuse(choice.reason);
-    if (choice.kind != kPart && library_.hangs()) return Refuse(kHangingDisk);
+    if (choice.kind != kFound && library_.hangs()) return Refuse(kHangingDisk);
     if (choice.kind == kFirstScan) return RefuseUnread(choice.reason);
     if (const LibraryFile* const unread = UnreadFileOfBatch())
       return Wait("it is still reading " + unread->file.name);
-    if (choice.kind == kPart) return Check(choice);
+    if (choice.kind == kFound) return Check(choice);
     if (choice.kind == kPending) {
-      if (choice.file != nullptr) library_.Want(choice.file->file.name);
+      for (const auto& awaited : choice.files) library_.Want(awaited->file.name);
       return Wait(choice.reason);
     }
     if (choice.kind == kUnknownPath && !has_listed) {  // The file may have come a moment ago.
@@ -120,7 +130,7 @@ class DocumentWait : public std::enable_shared_from_this<DocumentWait> {
     }
     if (choice.kind == kSkipped && call_.route.endpoint != ApiEndpoint::kDocuments)
       return NotFound("its file is skipped, because " + choice.reason);
-    Finish(std::nullopt);
+    Finish(choice.reading);
   }
 
   bool is_from_batch() const { return call_.request().headers.Find(kBatchField) != nullptr; }
@@ -128,7 +138,7 @@ class DocumentWait : public std::enable_shared_from_this<DocumentWait> {
   // A job's results must not depend on how far the conversions have come.
   const LibraryFile* UnreadFileOfBatch() const {
     if (!is_from_batch()) return nullptr;
-    const LibraryFiles files = view_->Within(call_.documents->path);
+    const LibraryFiles files = view_->files;  // All of them weigh the words.
     const auto found = std::ranges::find_if(files, &LibraryFile::is_in_first_try);
     return found != files.end() ? found->get() : nullptr;
   }
@@ -154,28 +164,30 @@ class DocumentWait : public std::enable_shared_from_this<DocumentWait> {
                                  if (const auto self = std::exchange(*owner, nullptr))
                                    self->Refuse(kHangingDisk);
                                });
-    served_->Check(choice.file, [owner, choice, exchange = call_.exchange](bool is_unchanged) {
-      exchange->Post([owner, choice, is_unchanged] {
-        if (const auto self = std::exchange(*owner, nullptr)) self->TakeCheck(choice, is_unchanged);
+    served_->Check(choice.files, [owner, reading = choice.reading, exchange = call_.exchange](
+                                     const std::shared_ptr<const LibraryFile>& changed) {
+      exchange->Post([owner, reading, changed] {
+        if (const auto self = std::exchange(*owner, nullptr)) self->TakeCheck(reading, changed);
       });
     });
   }
 
-  void TakeCheck(const LibraryChoice& choice, bool is_unchanged) {
-    if (is_unchanged) return Finish(choice.part);
-    library_.Doubt(choice.file);
-    Wait("it is still reading " + choice.file->file.name);
+  void TakeCheck(const ChatReading& reading, const std::shared_ptr<const LibraryFile>& changed) {
+    if (changed == nullptr) return Finish(reading);
+    library_.Doubt(changed);
+    Wait("it is still reading " + changed->file.name);
   }
 
-  void Finish(const std::optional<ChosenPart>& part) {
+  void Finish(ChatReading reading) {
+    if (reading.part.has_value() && is_from_batch())
+      call_.exchange->reply_headers().Add(kDocumentField, BatchTagsOf(*reading.part->document));
     NamedDocuments named = *call_.documents;
     named.view = view_;
-    named.part = part;
+    named.reading = std::move(reading);
     named.library = served_->library();
     named.clear_count = clear_count_;
     call_.documents = std::make_shared<const NamedDocuments>(std::move(named));
-    if (part.has_value() && is_from_batch())
-      call_.exchange->reply_headers().Add(kDocumentField, BatchTagsOf(*part->document));
+
     handler_(call_);
   }
 
@@ -213,7 +225,7 @@ class DocumentWait : public std::enable_shared_from_this<DocumentWait> {
 
 void WithDocument(const ApiCall& call, void (*handler)(const ApiCall&)) {
   if (call.documents == nullptr) return handler(call);
-  std::make_shared<DocumentWait>(call, handler)->Start();
+  std::make_shared<DocumentWait>(call, handler)->Decide();
 }
 
 }  // namespace kvasir

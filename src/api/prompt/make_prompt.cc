@@ -9,6 +9,7 @@
 #include "api/prompt/damaged_images.h"
 #include "api/prompt/document_choice.h"
 #include "api/prompt/named_start.h"
+#include "api/prompt/quoted_chat.h"
 #include "api/prompt/request_template.h"
 #include "base/counted.h"
 #include "base/strings.h"
@@ -96,7 +97,7 @@ StatusOr<RenderedChat> RenderShown(const ServedModel& model, const ChatTemplate&
   ChatInput chat = input.chat;
   if (input.truncates && chat.messages.is(jinja::Kind::kSequence)) {
     // A chat that is likely to fit is tried first, so that it is tokenized only once.
-    if (images == nullptr && use >= PromptUse::kLookUp &&
+    if (images == nullptr && input.quotes == nullptr && use >= PromptUse::kLookUp &&
         chat.messages.weight() < kUsualBytesPerToken * model.context_tokens) {
       input.shown_messages = chat.messages;
       StatusOr<RenderedChat> whole = PromptOfChat(chat_template, tokenizer, chat, options);
@@ -124,6 +125,8 @@ StatusOr<RenderedChat> RenderShown(const ServedModel& model, const ChatTemplate&
     }
     NoteTruncation(rest.dropped_count, cut_count, &input);
   }
+  if (input.quotes != nullptr && chat.messages.is(jinja::Kind::kSequence))
+    AddQuotes(model, options, input, &chat);
   const auto render = [&] {
     if (images != nullptr) images->ForgetFailure();
     input.shown_messages = chat.messages;

@@ -1,25 +1,14 @@
-// GET /v1/documents: lists the documents of a library, or shows one with its text.
+// GET /v1/documents: lists the documents of a library, shows one with its text, or searches their texts.
 #include <algorithm>
-#include <charconv>
 #include <nlohmann/json.hpp>
 
 #include "api/handlers.h"
 #include "api/prompt/document_choice.h"
 #include "api/served_library.h"
-#include "io/url.h"
+#include "api/status/document_query.h"
 
 namespace kvasir {
 namespace {
-
-constexpr size_t kUsualPageDocuments = 100, kMaxPageDocuments = 1000;
-
-std::optional<ApiError> ReadPageSize(const std::string& text, size_t* size) {
-  if (text.empty()) return std::nullopt;
-  const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), *size);
-  if (error == std::errc() && *end == '\0' && *size >= 1 && *size <= kMaxPageDocuments)
-    return std::nullopt;
-  return BadField("limit", "'limit' must be a number from 1 to {}", kMaxPageDocuments);
-}
 
 Json DocumentJson(const std::string& id, const LibraryFile& file,
                   const ServedLibrary::States& states, bool with_text) {
@@ -50,6 +39,46 @@ Json DocumentJson(const std::string& id, const LibraryFile& file,
   return json;
 }
 
+// One page of a list.
+class DocumentPage {
+ public:
+  DocumentPage(const ApiCall& call, size_t limit)
+      : library_(call.named_prompt->name), limit_(limit) {}
+
+  std::string IdOf(std::string_view name) const { return fmt::format("{}/{}", library_, name); }
+  // False if the page is full.
+  bool Add(std::string_view name, Json entry) {
+    if (list_["data"].size() == limit_) {
+      list_["has_more"] = true;
+      return false;
+    }
+    list_["data"].push_back(std::move(entry));
+    list_["last_id"] = IdOf(name);
+    return true;
+  }
+  const Json& list() const { return list_; }
+
+ private:
+  const std::string library_;
+  const size_t limit_;
+  Json list_ = {{"object", "list"}, {"data", Json::array()}, {"has_more", false}};
+};
+
+void ListFiles(const ApiCall& call, const DocumentQuery& query, DocumentPage* page) {
+  const std::shared_ptr<const ServedLibrary::States> states =
+      call.service.FindLibrary(call.named_prompt->name)->states();
+  const std::string& path = call.documents->path;
+  for (const std::shared_ptr<const LibraryFile>& file : call.documents->view->Within(path)) {
+    const std::string& name = file->file.name;
+    if (file->state == FileState::kMissing || name <= query.after ||
+        FoldedName(name).find(query.search) == std::string::npos)
+      continue;
+    if (!page->Add(name,
+                   DocumentJson(page->IdOf(name), *file, *states, /*with_text=*/name == path)))
+      return;
+  }
+}
+
 }  // namespace
 
 void HandleDocuments(const ApiCall& call) {
@@ -57,29 +86,17 @@ void HandleDocuments(const ApiCall& call) {
     return call.Fail(
         BadField("model", "'model' must name a library, as in /v1/documents?model=documents"));
   }
-  const std::string& query = call.request().query;
-  size_t limit = kUsualPageDocuments;
-  if (const auto error = ReadPageSize(QueryValue(query, "limit"), &limit)) return call.Fail(*error);
-  const std::string after = QueryValue(query, "after");
-  const std::string search = FoldedName(QueryValue(query, "search"));
-  const std::string& library = call.named_prompt->name;
-  const std::shared_ptr<const ServedLibrary::States> states =
-      call.service.FindLibrary(library)->states();
-  const std::string& path = call.documents->path;
-  Json list = {{"object", "list"}, {"data", Json::array()}, {"has_more", false}};
-  for (const std::shared_ptr<const LibraryFile>& file : call.documents->view->Within(path)) {
-    if (file->state == FileState::kMissing) continue;
-    const std::string& name = file->file.name;
-    const std::string id = fmt::format("{}/{}", library, name);
-    if (id <= after || FoldedName(name).find(search) == std::string::npos) continue;
-    if (list["data"].size() == limit) {
-      list["has_more"] = true;
-      break;
-    }
-    list["data"].push_back(DocumentJson(id, *file, *states, /*with_text=*/name == path));
-    list["last_id"] = id;
+  DocumentQuery query;
+  if (const std::optional<ApiError> error = ReadDocumentQuery(call, &query))
+    return call.Fail(*error);
+  DocumentPage page(call, query.limit);
+  if (query.words.empty()) {
+    ListFiles(call, query, &page);
+  } else {
+    for (const Quote& found : call.documents->reading.sources)
+      page.Add(found.part.document->name, SourceJson(found.AsSource()));
   }
-  call.Reply(DumpJson(list));
+  call.Reply(DumpJson(page.list()));
 }
 
 }  // namespace kvasir

@@ -67,6 +67,7 @@ MessagesReply::MessagesReply(const Generation& generation)
     : BlockReply(generation),
       id_(fmt::format("msg_{:016x}", generation.random)),
       model_(generation.model_name),
+      sources_(SourcesMember(generation.sources)),
       fills_context_(generation.fills_context) {}
 
 void MessagesReply::ShowProgress(size_t /*prompt*/, const PromptProgress& progress) {
@@ -91,6 +92,10 @@ std::string MessagesReply::StopReason() const {
   return calls_tools() ? "tool_use" : "end_turn";
 }
 
+std::string MessagesReply::WithSources(std::string message) const {
+  return message.insert(message.size() - 1, sources_);
+}
+
 std::string MessagesReply::Whole() const {
   Json json = MessageHead(id_, model_);
   for (const Block& block : blocks()) {
@@ -111,14 +116,15 @@ std::string MessagesReply::Whole() const {
   json["stop_reason"] = StopReason();
   if (end().stop.has_value()) json["stop_sequence"] = *end().stop;
   json["usage"] = MessageUsage(end().usage);
-  return DumpJson(json);
+  return WithSources(DumpJson(json));
 }
 
 void MessagesReply::OnOpen(uint64_t prompt_tokens) {
   Json message = MessageHead(id_, model_);
   // How much was cached is known when the answer begins; the last event corrects the counts.
   message["usage"] = MessageUsage({prompt_tokens, 0, 0});
-  stream().Send("message_start", DumpJson({{"type", "message_start"}, {"message", message}}));
+  stream().Send("message_start",
+                R"({"type":"message_start","message":)" + WithSources(DumpJson(message)) + '}');
 }
 
 void MessagesReply::OnBegin(const Block& block) {

@@ -29,9 +29,11 @@ class MessagesReply : public BlockReply {
   void OnEnd(const Block& block) override;
   void OnFinish() override;
   std::string StopReason() const;
+  std::string WithSources(std::string message) const;
 
   const std::string id_;
   const std::string model_;
+  const std::string sources_;  // From SourcesMember.
   const bool fills_context_;
 };
 

@@ -41,6 +41,7 @@ ChoicesWriter::ChoicesWriter(const Generation& generation, bool chat)
   style_.created = generation.created;
   style_.model = generation.model_name;
   style_.fingerprint = generation.fingerprint;
+  style_.sources = SourcesMember(generation.sources);
   style_.flex = generation.parameters.flex;
   style_.tokenizer = generation.tokenizer;
   style_.logprobs = parameters_.want_logprobs;

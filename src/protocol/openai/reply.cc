@@ -296,7 +296,7 @@ std::string FormatReply(const ReplyStyle& style, const std::vector<ChoicePiece>&
     if (&piece != &choices.front()) text += ',';
     AppendChoice(style, piece, /*whole=*/true, &text);
   }
-  text += R"(],"usage":)" + DumpJson(UsageJson(style, usage));
+  text += ']' + style.sources + R"(,"usage":)" + DumpJson(UsageJson(style, usage));
   if (style.chat && !choices.empty()) AppendPrompt(style, choices.front(), &text);
   return Closed(std::move(text), explanation);
 }
@@ -310,6 +310,7 @@ std::string FormatRoleChunk(const ReplyStyle& style, uint32_t index,
                     {"finish_reason", nullptr}});
   EndChoices(style, nullptr, &text);
   AppendIds("prompt_token_ids", prompt_token_ids, &text);
+  text += style.sources;
   return Closed(std::move(text));
 }
 

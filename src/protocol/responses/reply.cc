@@ -27,6 +27,7 @@ ResponsesReply::ResponsesReply(const Generation& generation)
     : BlockReply(generation),
       id_(fmt::format("{:016x}", generation.random)),
       model_(generation.model_name),
+      sources_(generation.sources),
       created_(generation.created),
       settings_(generation.parameters.repeated_json),
       aliases_(generation.aliases),
@@ -39,7 +40,11 @@ std::string ResponsesReply::Finish(const UsageCounts& usage) {
 
 std::optional<StoredReply> ResponsesReply::TakeStored() {
   if (stored_.empty()) return std::nullopt;
-  return StoredReply{"resp_" + id_, RecordOfResponse(std::exchange(stored_, {}), Whole())};
+  // A record outlives its documents, so it keeps none of their text.
+  Sources shown = std::exchange(sources_, WithoutTexts(sources_));
+  const std::string record = RecordOfResponse(std::exchange(stored_, {}), Whole());
+  sources_ = std::move(shown);
+  return StoredReply{"resp_" + id_, record};
 }
 
 std::string ResponsesReply::FinishStored(bool stored) {
@@ -130,7 +135,7 @@ std::string ResponsesReply::Response(Status status, const ApiError* error) const
   std::string text = DumpJson(json);
   text.back() = ',';
   text.append(settings_, 1, settings_.size() - 2);
-  text += R"(,"output":[)";
+  text += SourcesMember(sources_) + R"(,"output":[)";
   const bool ended = status == Status::kCompleted || status == Status::kIncomplete;
   for (size_t i = 0; i < blocks().size(); ++i) {
     if (i > 0) text += ',';

@@ -51,6 +51,7 @@ class ResponsesReply : public BlockReply {
 
   const std::string id_;  // The ids of the response and its items are made from it.
   const std::string model_;
+  Sources sources_;
   const int64_t created_;
   int64_t completed_ = 0;
   std::string settings_;  // GenerationParameters::repeated_json.

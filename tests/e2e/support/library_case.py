@@ -1,4 +1,4 @@
-"""A server's library `kb`. The judge of each answer is a request without a cache that sends the document itself."""
+"""A server's library `kb`. The judge of each answer is a request without a cache that sends the document and its quote itself."""
 
 import pathlib
 import urllib.parse
@@ -57,6 +57,9 @@ class LibraryCase(PromptCase):
         chat = chat or user(f"What of {TOPICS[name]}?")
         reply = ask(door, who, chat, model=model, **fields)
         self.assertEqual(reply["model"], f"kb/{name}")
+        quotes = [source["text"] for source in reply["sources"] if TOPICS[name] in source["text"] and TOPICS[name] in chat[0]["content"].lower()]
+        chat = [message("user", "".join(f"From the document:\n{quote}\n\n" for quote in quotes) + chat[0]["content"]), *chat[1:]]
+        self.assertTrue(all(quote in DOCUMENTS[name] for quote in quotes))
         self.assertLessEqual(computed(reply) - sum(len(one["content"]) + 16 for one in chat), 32)
         system = message("system", f"{INSTRUCTION}\n\nDocument: {name}\n\n{DOCUMENTS[name]}")
         self.assertEqual(reply["choices"], ask(door, who, [system, *chat], model=self.base, no_store=True)["choices"])
