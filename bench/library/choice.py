@@ -3,12 +3,11 @@
 
     bench/library/choice.py MODEL XQUAD
 
-The files are named by numbers, so that no title helps. In English, it also tries a chat's second question, and those
+The files are named by numbers, so that no title helps. In English, it also tries those
 questions of whose longer words the article has less than half.
 """
 
 import pathlib
-import random
 import re
 import tempfile
 from collections.abc import Iterable
@@ -17,10 +16,6 @@ import xquad
 from served import Served, parser_of
 
 LANGUAGES = ("en", "zh", "de", "ru", "ar", "th")
-VAGUE = ("Tell me more.", "Why is that?", "Can you explain it in simpler words?", "What else should I know?",
-         "Are you sure?", "Give me an example.", "And what happened after that?", "Summarize it in one sentence.",
-         "Could you give me more details?", "What are the most important points?", "How many people were involved?",
-         "Explain the second part again, in simple terms.")
 
 
 def report(what: str, outcomes: Iterable[bool]) -> None:
@@ -35,11 +30,6 @@ def shared_words(question: str, article: str) -> float:
 
 def try_english(server: Served, folder: pathlib.Path) -> None:
     articles, questions = xquad.read(folder)
-    draw = random.Random(1)
-    report("a vague second question stays",
-           (server.choice(one.text, draw.choice(VAGUE)) == server.choice(one.text) for one in questions))
-    pairs = [(one, draw.choice([other for other in questions if other.article != one.article])) for one in questions]
-    report("a new subject moves", (server.choice(one.text, other.text) == f"{other.article}.txt" for one, other in pairs))
     report("few shared words", (server.choice(one.text) == f"{one.article}.txt" for one in questions
                                 if shared_words(one.text, articles[one.article].text) < 0.5))
     report("German questions", (server.choice(one.text) == f"{one.article}.txt" for one in xquad.read(folder, "de")[1]))

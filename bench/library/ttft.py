@@ -75,7 +75,10 @@ def time_idle(options: argparse.Namespace) -> None:
     with start(options) as server:
         server.wait_for_prefill()
     with start(options) as server:
-        time_library("idle", server, new_questions(options.xquad))
+        questions = new_questions(options.xquad)
+        time_library("idle", server, questions)
+        chats = [chat_of(*pair) for pair in zip(questions, new_questions(options.xquad), strict=True)]
+        report("a follow-up about the same article", lambda chat: server.ask("", LIBRARY, messages=chat), chats)
 
 
 def time_rag(options: argparse.Namespace) -> None:

@@ -16,6 +16,8 @@ namespace kvasir {
 std::optional<ApiError> ReadBegunAnswer(ApiCall* call);
 // Whether a router continues an answer that has begun, and not for a client's retry.
 bool FailsOver(const ApiCall& call);
+// For BegunAnswer::quotes (prompt/begun_reading.h). REQUIRES: the call has passed WithDocument.
+std::string BookmarkOfQuotes(const ApiCall& call);
 // An answer that fails over keeps its text. A client's retry is a new question, and gets today's.
 NamedPrompts::Prompt PromptVersionFor(const ApiCall& call, const NamedPrompts::Prompt& prompt);
 
@@ -58,7 +60,7 @@ void HandleKvClear(const ApiCall& call);
 void HandleDocuments(const ApiCall& call);
 // Sets call->documents for the model `asked`. REQUIRES: the call's named prompt is a library.
 void NameDocuments(const std::string& asked, ApiCall* call);
-// Calls `handler`, now or later, with the view and the part in `documents` set. Or it fails the call.
+// Calls `handler`, now or later, with the view and the reading in `documents` set. Or it fails the call.
 // A call that names no library goes to `handler` at once.
 void WithDocument(const ApiCall& call, void (*handler)(const ApiCall&));
 void HandleKvLosses(const ApiCall& call);

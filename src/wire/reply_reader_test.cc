@@ -31,6 +31,13 @@ TEST(ReplyReader, FindsTheSameWhereverThePiecesEnd) {
   }
 }
 
+TEST(ReplyReader, TheQuotesOfSourcesAreNoAnswer) {
+  ReplyReader reader(/*has_events=*/true);
+  reader.Read(R"(data: {"choices":[{"delta":{"content":""}}],"sources":[{"text":"A quote."}]})"
+              "\n\n");
+  EXPECT_EQ(reader.usage().answer_tokens, 0U);
+}
+
 TEST(ReplyReader, AnErrorThatBlamesTheRequestIsNoFailureOfTheEngine) {
   const auto fails = [](const std::string& event) {
     ReplyReader reader(/*has_events=*/true);

@@ -3,14 +3,13 @@
 #ifndef KVASIR_API_HANDOVER_BOOKMARK_TEXT_H_
 #define KVASIR_API_HANDOVER_BOOKMARK_TEXT_H_
 
-#include <fmt/format.h>
-
 #include <cstdint>
 #include <iterator>
 #include <optional>
 #include <string>
 #include <string_view>
 
+#include "base/status.h"
 #include "text/utf8.h"
 #include "wire/frames.h"
 

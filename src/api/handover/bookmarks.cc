@@ -10,10 +10,8 @@
 
 #include "api/answers_tag.h"
 #include "api/handlers.h"
-#include "api/handover/begun_reading.h"
 #include "api/handover/bookmark_text.h"
 #include "api/handover/repetition.h"
-#include "api/prompt/document_choice.h"
 #include "wire/fields.h"
 #include "wire/frames.h"
 
@@ -171,7 +169,7 @@ Bookmarks::Bookmarks(const ApiCall& call, const Generation& generation, uint64_t
   PutText(&bookmark_, generation.fingerprint);
   if (call.documents == nullptr) return;
   bookmark_ += kQuotesMark;
-  PutText(&bookmark_, BookmarkOfQuotes(call.documents->reading));
+  PutText(&bookmark_, BookmarkOfQuotes(call));
 }
 
 std::optional<ApiError> Bookmarks::Replay() {

@@ -5,8 +5,8 @@
 #include <vector>
 
 #include "api/handlers.h"
-#include "api/handover/begun_reading.h"
 #include "api/handover/bookmarks.h"
+#include "api/prompt/begun_reading.h"
 #include "api/prompt/named_start.h"
 #include "api/prompt/quoted_chat.h"
 #include "library/library.h"

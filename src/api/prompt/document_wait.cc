@@ -11,11 +11,11 @@
 #include <vector>
 
 #include "api/handlers.h"
-#include "api/handover/begun_reading.h"
+#include "api/prompt/begun_reading.h"
 #include "api/prompt/document_choice.h"
+#include "api/prompt/document_query.h"
 #include "api/prompt/quoted_chat.h"
 #include "api/served_library.h"
-#include "api/status/document_query.h"
 #include "io/folder_disk.h"
 #include "protocol/cache/kv_schema.h"
 #include "protocol/openai/schema.h"

@@ -4,8 +4,8 @@
 
 #include "api/handlers.h"
 #include "api/prompt/document_choice.h"
+#include "api/prompt/document_query.h"
 #include "api/served_library.h"
-#include "api/status/document_query.h"
 
 namespace kvasir {
 namespace {

@@ -3,8 +3,8 @@
 // The next server may have further files, and would choose other quotes. So the bookmarks name each
 // quote by its document, that text's digest and its place. They hold none of the text.
 // Thread: any.
-#ifndef KVASIR_API_HANDOVER_BEGUN_READING_H_
-#define KVASIR_API_HANDOVER_BEGUN_READING_H_
+#ifndef KVASIR_API_PROMPT_BEGUN_READING_H_
+#define KVASIR_API_PROMPT_BEGUN_READING_H_
 
 #include <optional>
 #include <string>
@@ -16,9 +16,6 @@ namespace kvasir {
 
 class Library;
 
-// For BegunAnswer::quotes.
-std::string BookmarkOfQuotes(const ChatReading& reading);
-
 // What an answer that fails over has begun with, even if the files have changed since. nullopt for any
 // other call, and if this server does not know one of the texts.
 std::optional<ChatReading> ReadingOfBegunAnswer(const ApiCall& call, const Library& library);
@@ -28,4 +25,4 @@ std::string NameOfBegunDocument(const ApiCall& call);
 
 }  // namespace kvasir
 
-#endif  // KVASIR_API_HANDOVER_BEGUN_READING_H_
+#endif  // KVASIR_API_PROMPT_BEGUN_READING_H_

@@ -1,4 +1,4 @@
-#include "api/handover/begun_reading.h"
+#include "api/prompt/begun_reading.h"
 
 #include <span>
 #include <vector>
@@ -50,7 +50,8 @@ bool TakeQuotes(BookmarkReader& reader, const Library& library, std::vector<Quot
 
 }  // namespace
 
-std::string BookmarkOfQuotes(const ChatReading& reading) {
+std::string BookmarkOfQuotes(const ApiCall& call) {
+  const ChatReading& reading = call.documents->reading;
   std::string bookmark;
   PutNumbers(&bookmark, reading.part.has_value(), reading.turns.size());
   for (const ChatReading::Turn& turn : reading.turns) {

@@ -1,4 +1,4 @@
-#include "api/status/document_query.h"
+#include "api/prompt/document_query.h"
 
 #include <vector>
 

@@ -1,6 +1,6 @@
 // DocumentQuery: the parameters of GET /v1/documents. Thread: a value.
-#ifndef KVASIR_API_STATUS_DOCUMENT_QUERY_H_
-#define KVASIR_API_STATUS_DOCUMENT_QUERY_H_
+#ifndef KVASIR_API_PROMPT_DOCUMENT_QUERY_H_
+#define KVASIR_API_PROMPT_DOCUMENT_QUERY_H_
 
 #include <cstddef>
 #include <optional>
@@ -23,4 +23,4 @@ std::optional<ApiError> ReadDocumentQuery(const ApiCall& call, DocumentQuery* ou
 
 }  // namespace kvasir
 
-#endif  // KVASIR_API_STATUS_DOCUMENT_QUERY_H_
+#endif  // KVASIR_API_PROMPT_DOCUMENT_QUERY_H_
