@@ -9,7 +9,7 @@ import { reuseBar, showCache, showReuse } from './reuse.js';
 import { chats, newChat, reload, requestOf, save, showSaved } from './saved.js';
 import { getJson, owner, streamChat } from './server.js';
 import { baseOf, editSettings, firstEncoder, hasChoice, lacksModel, libraryOf, modelChoice, modelOf, offerModels, settingsAfter } from './settings.js';
-import { checkSources, showSources, sourcesOfChunk } from './sources.js';
+import { checkSources, showSources } from './sources.js';
 import { keep, recall } from './tab.js';
 import { addVersion, showVersion } from './versions.js';
 
@@ -231,7 +231,8 @@ async function answerFrom(index) {
       if (event.system_fingerprint !== '') loading.remove();  // Empty chunks come while it loads.
       const { delta, finish_reason: end } = event.choices?.[0] || {};
       if (delta && !message.model) Object.assign(message, { model, base: baseOf(model), hadChoice: hasChoice() });
-      if (event.sources && libraryOf(model)) setSources(sourcesOfChunk(event, model));
+      const library = libraryOf(model);
+      if (library && event.sources) setSources(event.sources.map((source) => ({ ...source, library })));
       if (event.kvasir?.adapter?.start === null) message.uninvoked = true;
       if (end === 'length') message.end = 'cut off';
       message.thinking += delta?.reasoning_content || delta?.reasoning || '';

@@ -89,7 +89,8 @@ async function showText(source) {
 function withWords(text, query) {
   const words = query.match(new RegExp(`${LETTER}+`, 'gu'));
   if (!words) return [text];
-  const pattern = new RegExp(`(?<!${LETTER})(${words.join('|')})(?!${LETTER})`, 'iu');
+  const forms = words.map((word) => (word.length > 3 ? `${word}${LETTER}*` : word));  // The server ignores endings.
+  const pattern = new RegExp(`(?<!${LETTER})(${forms.join('|')})(?!${LETTER})`, 'iu');
   return text.split(pattern).map((piece, at) => (at % 2 ? make('b', '', piece) : piece));
 }
 

@@ -2,7 +2,6 @@
 
 import { fetchDocument, idOf, lossOf, placeOf, showSource, wholeDocument } from './documents.js';
 import { button, make } from './elements.js';
-import { libraryOf } from './settings.js';
 
 const notes = new WeakMap();  // By source, the element that says why it is gone. It outlasts a redraw of the chat.
 
@@ -13,15 +12,6 @@ function noteOf(source) {
 
 function noteLoss(source, found) {
   if (!found.failure) noteOf(source).textContent = lossOf(source, found);
-}
-
-// The sources in a chunk of the stream that `model` was asked for. The chunk's own `model` names the cached document,
-// which was read even if none of its sentences matched.
-export function sourcesOfChunk(chunk, model) {
-  const library = libraryOf(model);
-  const sources = chunk.sources.map((entry) => ({ ...entry, library }));
-  const isUnquoted = chunk.model !== model && !sources.some((source) => idOf(source) === chunk.model);
-  return isUnquoted ? [...sources, wholeDocument(library, chunk.model)] : sources;
 }
 
 // Undefined unless a library has answered. Release 0.14.0 saved only the document's id.
