@@ -2,7 +2,9 @@
 
 #include <algorithm>
 #include <nlohmann/json.hpp>
+#include <vector>
 
+#include "base/strings.h"
 #include "wire/body_fields.h"
 #include "wire/profile.h"
 
@@ -68,8 +70,8 @@ void AnsweringModel::SetTags(std::string_view tags, std::string_view lora) {
 }
 
 void AnsweringModel::SetDocument(std::string_view tags) {
-  if (const size_t blank = tags.find(' '); blank != std::string_view::npos)
-    documents.emplace(tags.substr(0, blank), tags.substr(blank + 1));
+  const std::vector<std::string_view> words = SplitWords(tags, " ");
+  for (size_t i = 0; i + 1 < words.size(); i += 2) documents.emplace(words[i], words[i + 1]);
 }
 
 void AnsweringModel::Learn(const AnsweringModel& same) {

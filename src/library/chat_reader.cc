@@ -3,13 +3,15 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/strings.h"
 #include "library/quote_finder.h"
 
 namespace kvasir {
 namespace {
 
-// So many distinct questions are ranked at a chat's beginning, and so many in all.
-constexpr size_t kFirstRankedCount = 16, kMaxRankedCount = 64;
+// So many distinct questions are ranked at a chat's beginning, and so many in all. While none of the
+// last ones is strong, more are ranked.
+constexpr size_t kFirstRankedCount = 16, kUsualRankedCount = 64, kMaxRankedCount = 256;
 // At most twice as many of the last questions have quotes.
 constexpr size_t kDroppedTurnCount = 16;
 
@@ -18,7 +20,9 @@ constexpr size_t kDroppedTurnCount = 16;
 constexpr double kStrongFoundWords = 1.5, kStrongRepeatedWords = 0.6;
 constexpr double kLeadToMove = 1.5;  // The best score, divided by that of the chat's document.
 
-constexpr size_t kQuotedSentenceCount = 2, kSearchedPassageCount = 3;
+constexpr size_t kSearchedPassageCount = 3;
+// Two sentences are quoted, and up to four if they are short.
+constexpr size_t kUsualSentenceCount = 2, kMaxSentenceCount = 4, kMaxSentencesBytes = 400;
 // Another part's passage is close if it is among the best five, with this share of the best score.
 constexpr size_t kMaxOtherPassages = 2, kClosePassageRank = 5;
 constexpr double kCloseScore = 0.8;
@@ -26,6 +30,33 @@ constexpr double kCloseScore = 0.8;
 double ScoreOfPart(const Ranking& ranking, const ChosenPart& part) {
   const auto best = std::ranges::find(ranking.passages, part, &RankedPassage::part);
   return best != ranking.passages.end() ? best->score : 0;
+}
+
+// A passage without a score stands for a named file as a whole.
+bool LiesIn(const RankedPassage& passage, const ChosenPart& part) {
+  return passage.score > 0 ? passage.part == part : passage.part.document == part.document;
+}
+
+// `ranked` are the matching sentences, best first.
+std::vector<Quote> QuotedSentences(std::span<const Quote> ranked) {
+  std::vector<Quote> quoted;
+  size_t bytes = 0;
+  for (const Quote& sentence : ranked.first(std::min(ranked.size(), kMaxSentenceCount))) {
+    if (quoted.size() >= kUsualSentenceCount && bytes + sentence.text().size() > kMaxSentencesBytes)
+      continue;
+    quoted.push_back(sentence);
+    bytes += sentence.text().size();
+  }
+  if (quoted.size() != 1) return quoted;
+  // The answer may follow a single match, as in "It lasts six weeks", or on the next page.
+  const std::vector<Quote> all = SentencesOf(quoted.front().part);
+  const auto next = std::ranges::upper_bound(all, quoted.front().begin, {}, &Quote::begin);
+  const bool goes_on =
+      next != all.end() && !next->text().starts_with('#') &&
+      (QuestionWords(next->text()).refers_back ||
+       (next->Page() != quoted.front().Page() && !quoted.front().text().ends_with('.')));
+  if (goes_on) quoted.push_back(*next);
+  return quoted;
 }
 
 size_t FirstQuotedTurn(size_t turn_count) {
@@ -53,12 +84,14 @@ StatusOr<ChatReading> ChatReader::Read(std::span<const std::string> questions) {
     const Finding& finding = found->second;
     turn = {&finding, ChoosesAnew(finding)};
     hold_ = std::max(hold_, finding.match);
+    has_subject_ |= finding.match != Match::kVague;
     if (!turn.has_chosen) continue;
     const std::optional<ChosenPart> chosen = PartFor(finding);
     // After a move, all turns are computed again. They cost less without their quotes.
     if (chosen != part_) first = std::max(first, turns.size() - 1);
     part_ = chosen;
-    if (finding.named.empty() && finding.ranking.passages.empty()) hold_ = Match::kVague;
+    const bool has_found_nothing = finding.named.empty() && finding.ranking.passages.empty();
+    if (has_found_nothing) hold_ = Match::kVague;
   }
   const std::span<const Turn> quoted = std::span(turns).subspan(first);
   ChatReading reading = {part_};
@@ -71,24 +104,32 @@ StatusOr<ChatReading> ChatReader::Read(std::span<const std::string> questions) {
 Status ChatReader::RankQuestions(std::span<const std::string> questions) {
   const auto rank = [this](const std::string& question, bool is_early) -> Status {
     if (findings_.contains(question)) return OkStatus();
-    const QuestionWords words(question);
-    if (words.is_vague() && !is_early) return OkStatus();
-    KV_ASSIGN_OR_RETURN(findings_[question], Find(words, named_files_.In(question)));
+    if (!is_early && QuestionWords(question).is_vague()) return OkStatus();
+    KV_ASSIGN_OR_RETURN(findings_[question], Find(question));
     return OkStatus();
   };
   size_t begin = 0;
   for (; begin < questions.size() && findings_.size() < kFirstRankedCount; ++begin)
     KV_RETURN_IF_ERROR(rank(questions[begin], /*is_early=*/true));
-  for (size_t end = questions.size(); end > begin && findings_.size() < kMaxRankedCount; --end)
+  size_t max_count = kMaxRankedCount;
+  for (size_t end = questions.size(); end > begin && findings_.size() < max_count; --end) {
     KV_RETURN_IF_ERROR(rank(questions[end - 1], /*is_early=*/false));
+    const auto found = findings_.find(questions[end - 1]);
+    if (found != findings_.end() && found->second.match == Match::kStrong)
+      max_count = kUsualRankedCount;
+  }
   return OkStatus();
 }
 
-StatusOr<ChatReader::Finding> ChatReader::Find(const QuestionWords& words,
-                                               std::span<const NamedFiles::Mention> mentions) {
+StatusOr<ChatReader::Finding> ChatReader::Find(std::string_view question) {
+  const std::vector<NamedFiles::Mention> mentions = named_files_.In(question);
+  const auto name_of = [](const NamedFiles::Mention& one) { return one.front()->file.name; };
+  const QuestionWords words(question, JoinTexts(mentions, " ", name_of));
   Finding finding = {.refers_back = words.refers_back};
-  KV_ASSIGN_OR_RETURN(finding.ranking, index_.Rank(words, path_));
-  if (words.is_vague()) return finding;
+  if (mentions.empty() || !words.is_vague()) {
+    KV_ASSIGN_OR_RETURN(finding.ranking, index_.Rank(words, path_));
+  }
+  if (mentions.empty() && words.is_vague()) return finding;
   finding.match = Match::kWeak;
   if (!mentions.empty()) {
     for (const NamedFiles::Mention& mention : mentions) AddNamedFile(mention, &finding);
@@ -99,9 +140,9 @@ StatusOr<ChatReader::Finding> ChatReader::Find(const QuestionWords& words,
   if (finding.ranking.passages.empty()) return finding;
   const QuoteFinder::Evidence evidence =
       QuoteFinder(stemmer_, finding.ranking.words).EvidenceIn(finding.ranking.passages.front());
-  finding.is_mostly_found = evidence.found > evidence.asked / 2;
+  const bool is_mostly_found = evidence.found > evidence.asked / 2;
   const bool names_subject =
-      evidence.repeated >= kStrongRepeatedWords && finding.is_mostly_found && !finding.refers_back;
+      evidence.repeated >= kStrongRepeatedWords && is_mostly_found && !finding.refers_back;
   if (names_subject || evidence.found >= kStrongFoundWords) finding.match = Match::kStrong;
   return finding;
 }
@@ -129,7 +170,7 @@ void ChatReader::AddNamedFile(const NamedFiles::Mention& mention, Finding* findi
 }
 
 bool ChatReader::ChoosesAnew(const Finding& finding) const {
-  if (finding.match == Match::kVague) return hold_ == Match::kVague && part_ == usual_part_;
+  if (finding.match == Match::kVague) return !has_subject_ && part_ == usual_part_;
   if (hold_ == Match::kVague || !finding.named.empty()) return true;
   if (finding.ranking.passages.empty()) return false;
   const bool may_move =
@@ -140,7 +181,7 @@ bool ChatReader::ChoosesAnew(const Finding& finding) const {
 
 std::optional<ChosenPart> ChatReader::PartFor(const Finding& finding) const {
   for (const RankedPassage& named : finding.named) {
-    if (named.part == part_) return part_;
+    if (part_.has_value() && LiesIn(named, *part_)) return part_;
   }
   if (!finding.named.empty()) return finding.named.front().part;
   if (finding.ranking.passages.empty()) return usual_part_;
@@ -156,8 +197,8 @@ ChatReading::Turn ChatReader::QuotesOf(const Turn& turn) const {
   for (const RankedPassage& passage : finding.ranking.passages) {
     if (passage.part == *part_ && own.size() < kSearchedPassageCount) own.push_back(passage);
   }
-  std::vector<Quote> quotes = own.empty() ? std::vector<Quote>() : finder.BestSentences(own);
-  if (quotes.size() > kQuotedSentenceCount) quotes.resize(kQuotedSentenceCount);
+  std::vector<Quote> quotes;
+  if (!own.empty()) quotes = QuotedSentences(finder.BestSentences(own));
 
   const double own_score = own.empty() ? 0 : own.front().score;
   size_t better_count = 0, other_count = 0;
@@ -180,15 +221,15 @@ std::vector<RankedPassage> ChatReader::OtherPassagesOf(const Turn& turn) const {
   const Finding& finding = *turn.finding;
   std::vector<RankedPassage> others = finding.named;
   // A chance word of a follow-up would cost hundreds of tokens, and mislead.
-  const bool stands_alone = turn.has_chosen || finding.match == Match::kStrong ||
-                            (finding.is_mostly_found && !finding.refers_back);
-  if (others.empty() && stands_alone) {
+  const bool is_doubtful = !turn.has_chosen && finding.match != Match::kStrong;
+  if (others.empty() && !(is_doubtful && finding.refers_back)) {
     const std::vector<RankedPassage>& ranked = finding.ranking.passages;
-    for (size_t i = 0; i < std::min(ranked.size(), kClosePassageRank); ++i) {
+    for (size_t i = 0; i < std::min<size_t>(ranked.size(), is_doubtful ? 1 : kClosePassageRank);
+         ++i) {
       if (ranked[i].score >= kCloseScore * ranked.front().score) others.push_back(ranked[i]);
     }
   }
-  std::erase_if(others, [this](const RankedPassage& passage) { return passage.part == *part_; });
+  std::erase_if(others, [this](const RankedPassage& passage) { return LiesIn(passage, *part_); });
   return others;
 }
 
@@ -202,10 +243,12 @@ std::vector<Quote> ChatReader::SourcesOf(std::span<const Turn> turns,
   size_t end = turns.size();
   while (end > 0 && is_vague(turns[end - 1])) --end;
   std::vector<Quote> sources = end > 0 ? reading.turns[end - 1].quotes : std::vector<Quote>();
-  const bool is_meant = end == 0 || (end < turns.size() && sources.empty()) ||
-                        (turns[end - 1].has_chosen && turns[end - 1].finding->note.empty()) ||
-                        !turns[end - 1].finding->named.empty();
-  if (is_meant && std::ranges::count(sources, *part_, &Quote::part) == 0) {
+  const auto asks_for_document = [](const Turn& turn) {
+    return !turn.finding->named.empty() || (turn.has_chosen && turn.finding->note.empty());
+  };
+  const bool goes_on_without_quotes = sources.empty() && (end == 0 || end < turns.size());
+  const bool is_read = goes_on_without_quotes || asks_for_document(turns[end - 1]);
+  if (is_read && std::ranges::count(sources, *part_, &Quote::part) == 0) {
     const std::vector<Quote> sentences = SentencesOf(*part_);
     if (!sentences.empty()) sources.insert(sources.begin(), sentences.front());
   }

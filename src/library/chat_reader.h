@@ -4,7 +4,7 @@
 // rules, and their measurements.
 // Invariant: while the document stays, a further question changes no earlier turn's quotes, apart from
 //            dropping many of the oldest at once. So those turns stay cached.
-// Thread:    one at a time. Cost: ranks at most 64 questions.
+// Thread:    one at a time. Cost: ranks at most 256 questions.
 #ifndef KVASIR_LIBRARY_CHAT_READER_H_
 #define KVASIR_LIBRARY_CHAT_READER_H_
 
@@ -44,7 +44,6 @@ class ChatReader {
     Ranking ranking = {};
     Match match = Match::kVague;
     bool refers_back = false;
-    bool is_mostly_found = false;           // The best passage has most of its specific words.
     std::vector<RankedPassage> named = {};  // The best passage of each document that it names.
     std::string note = {};
   };
@@ -54,7 +53,7 @@ class ChatReader {
   };
 
   Status RankQuestions(std::span<const std::string> questions);
-  StatusOr<Finding> Find(const QuestionWords& words, std::span<const NamedFiles::Mention> mentions);
+  StatusOr<Finding> Find(std::string_view question);
   void AddNamedFile(const NamedFiles::Mention& mention, Finding* finding);
   bool ChoosesAnew(const Finding& finding) const;
   std::optional<ChosenPart> PartFor(const Finding& finding) const;
@@ -69,8 +68,9 @@ class ChatReader {
   std::optional<ChosenPart> usual_part_;  // The first, if the path names a document.
   std::shared_ptr<const LibraryFile> unread_file_;
   std::map<std::string_view, Finding> findings_;  // By the question.
-  std::optional<ChosenPart> part_;                // These two follow the replay.
+  std::optional<ChosenPart> part_;                // These three follow the replay.
   Match hold_ = Match::kVague;
+  bool has_subject_ = false;  // A question was not vague, even if it has found nothing.
 };
 
 }  // namespace kvasir

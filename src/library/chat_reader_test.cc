@@ -81,10 +81,18 @@ TEST_P(Chat, TheMatchingSentencesAreQuotedBestFirst) {
               ElementsAre(kSabbatical, kVacation));
 }
 
+TEST_P(Chat, ASingleMatchBringsTheSentenceThatRefersToIt) {
+  const std::string match = "After five years of work, a bonus is paid in the spring.";
+  Add("hr/bonus.md", match + " It has the size of one month's salary.");
+  EXPECT_THAT(SourceTexts({"In spring?"}), ElementsAre(match, StartsWith("It has the size")));
+}
+
 TEST_P(Chat, AGreetingHoldsNothing) {
   for (const char* greeting : {"Hi", "Good morning!", "Hello, is there a tour?"})
     EXPECT_EQ(Chosen({greeting, "How long is the sabbatical?"}), "hr/benefits.md") << greeting;
-  EXPECT_EQ(Chosen({"Hi", "Is there a pension?"}), "");
+  EXPECT_EQ(Chosen({"Good morning!"}), "");
+  EXPECT_EQ(Chosen({"Tell me more."}), "welcome.md");
+  EXPECT_EQ(Chosen({"Hi", "Is there a pension?", "Tell me more."}), "");
 }
 
 TEST_P(Chat, ItMovesForANewSubjectButNotForAChanceWord) {
@@ -99,7 +107,8 @@ TEST_P(Chat, ItMovesForANewSubjectButNotForAChanceWord) {
 
 TEST_P(Chat, AWeakSubjectsPassageIsQuotedWithoutAMove) {
   const std::string first = "How many days of vacation does an employee have?";
-  EXPECT_THAT(SourceTexts({first, "When is the tour?"}), ElementsAre(StartsWith("Hi! Good")));
+  EXPECT_THAT(SourceTexts({first, "Can I bring my dog to the tour?"}),
+              ElementsAre(StartsWith("Hi! Good")));
   EXPECT_THAT(SourceTexts({first, "Does that include the tour?"}), IsEmpty());
 }
 
@@ -132,6 +141,16 @@ TEST_P(Chat, ANamedFileWinsAndASecondOneIsQuoted) {
   EXPECT_EQ(Chosen({"Is Nagios in old systems.md?"}), "Old Systems.md");
 }
 
+TEST_P(Chat, AFilesNameChoosesNoneOfItsParts) {
+  Add("q3.pdf", "");
+  LibraryFile file = *files_["q3.pdf"];
+  file.document = std::make_shared<Document>(
+      Document{"q3.pdf", {{"The sales of the quarter."}, {"See q3.pdf."}, {"Costs."}}});
+  files_["q3.pdf"] = std::make_shared<LibraryFile>(file);
+  EXPECT_THAT(SourceTexts({"Summarize q3.pdf"}), ElementsAre("The sales of the quarter."));
+  EXPECT_THAT(SourceTexts({"The costs in q3.pdf?", "Summarize q3.pdf"}), ElementsAre("Costs."));
+}
+
 TEST_P(Chat, NoOtherFileAnswersForASkippedOrUnreadOne) {
   Add("vacation.pptx", "it has slides", FileState::kSkipped);
   const ChatReading reading = Choice({"Summarize vacation.pptx"}).reading;
@@ -155,6 +174,7 @@ TEST_P(Chat, ALongChatKeepsItsDocument) {
   EXPECT_EQ(Chosen(questions), "hr/benefits.md");
   questions.emplace_back("What is Sentry?");
   questions.insert(questions.end(), 500, "Go on with the story.");
+  for (int i = 0; i < 200; ++i) questions.push_back(fmt::format("Go on, later{}", i));
   EXPECT_EQ(Chosen(questions), "it/systems.md");
 }
 

@@ -29,6 +29,7 @@ constexpr int64_t kFirstEmptyRow = int64_t{1} << 40;
 
 // A word in more passages says little, and ranking them is slow.
 constexpr int64_t kMaxPassagesOfWord = 1000;
+constexpr ptrdiff_t kMaxRankedPassages = 2000;  // It bounds the memory of a long chat.
 constexpr double kWeightOfGeneralWords = 0.25;
 constexpr double kPartsPerRareWord = 100;
 
@@ -292,7 +293,10 @@ StatusOr<Ranking> DocumentIndex::Rank(const QuestionWords& question, std::string
     ranking.passages.push_back(
         {indexed.part, static_cast<uint32_t>(row - indexed.first_row), score});
   }
-  std::ranges::sort(ranking.passages, RanksBefore);
+  const auto end =
+      ranking.passages.begin() + std::min(std::ssize(ranking.passages), kMaxRankedPassages);
+  std::ranges::partial_sort(ranking.passages, end, RanksBefore);
+  ranking.passages = {ranking.passages.begin(), end};
   return ranking;
 }
 

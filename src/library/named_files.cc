@@ -34,6 +34,18 @@ size_t EndOfExtension(std::string_view text, size_t dot) {
   return extension.size() >= 2 && !is_number && !has_another ? end : 0;
 }
 
+// A question may have a pasted text with many links, before or after its own words.
+std::vector<size_t> OuterEndsOfNames(std::string_view text) {
+  std::vector<size_t> ends;
+  for (size_t dot = text.find('.'); dot != std::string_view::npos; dot = text.find('.', dot + 1)) {
+    const size_t end = EndOfExtension(text, dot);
+    if (end == 0) continue;
+    if (ends.size() == kMaxNameCount) ends.erase(ends.begin() + kMaxNameCount / 2);
+    ends.push_back(end);
+  }
+  return ends;
+}
+
 // How many of the path's last folders the text has too, before the file's name at its end.
 size_t CountNamedFolders(std::string_view text, const std::string& path) {
   size_t count = 0;
@@ -48,13 +60,7 @@ size_t CountNamedFolders(std::string_view text, const std::string& path) {
 
 std::vector<NamedFiles::Mention> NamedFiles::In(std::string_view question) {
   std::vector<Mention> mentions;
-  size_t tried_count = 0;
-  for (size_t dot = question.find('.');
-       dot != std::string_view::npos && tried_count < kMaxNameCount;
-       dot = question.find('.', dot + 1)) {
-    const size_t end = EndOfExtension(question, dot);
-    if (end == 0) continue;
-    ++tried_count;
+  for (const size_t end : OuterEndsOfNames(question)) {
     const size_t bytes = std::min(end, kMaxPathBytes);
     Mention mention = AtEndOf(Folded(question.substr(end - bytes, bytes)));
     if (!mention.empty() && std::ranges::count(mentions, mention) == 0)

@@ -21,7 +21,7 @@ class NamedFiles {
   // `files` must outlive it.
   explicit NamedFiles(LibraryFiles files) : files_(files) {}
 
-  // In the order of the question, for its first few words that look like a file's name.
+  // In the order of the question, for its first and last few words that look like a file's name.
   // Cost: linear in the question, and once in the files.
   std::vector<Mention> In(std::string_view question);
 

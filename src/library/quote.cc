@@ -62,7 +62,10 @@ void AddPieces(const ChosenPart& part, std::string_view text, uint32_t max_bytes
 
 void AddSentencesOfPage(const ChosenPart& part, std::string_view page, std::vector<Quote>* found) {
   for (page = Trim(page); !page.empty();) {
-    size_t end = std::min<size_t>(kMinSentenceBytes, page.size());
+    // Even a short piece ends before a heading.
+    const size_t heading = page.substr(0, kMinSentenceBytes + 1).find("\n#");
+    size_t end =
+        std::min<size_t>(heading != page.npos ? heading + 1 : kMinSentenceBytes, page.size());
     while (end < page.size() && !EndsSentence(page.substr(0, end), page.substr(end))) ++end;
     AddPieces(part, page.substr(0, end), kMaxSentenceBytes, found);
     page = TrimLeft(page.substr(end));

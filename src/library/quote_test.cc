@@ -32,6 +32,7 @@ TEST(Sentences, AHeadingJoinsItsTextAndAListHasOneForEachItem) {
   const std::string item = "- thirty days of paid leave in each calendar year";
   EXPECT_THAT(SentencesIn("## Leave\n\n" + item + "\n" + item),
               ElementsAre("## Leave\n\n" + item, item));
+  EXPECT_THAT(SentencesIn("Short.\n\n## Pets\n\nDogs."), ElementsAre("Short.", "## Pets\n\nDogs."));
 }
 
 TEST(Sentences, ATextWithoutAnEndIsCutBetweenWords) {

@@ -26,7 +26,7 @@ struct WeighedWord {
 };
 
 struct Ranking {
-  std::vector<RankedPassage> passages;  // Those that match, best first. Ties go by name and place.
+  std::vector<RankedPassage> passages;  // The best 2,000, best first. Ties go by name and place.
   std::vector<WeighedWord> words;
 };
 

@@ -181,4 +181,9 @@ std::vector<std::string> SearchWords(std::string_view text, size_t max_count) {
   return words;
 }
 
+bool IsHalfOfPair(std::string_view word) {
+  const Utf8Char first = DecodeUtf8(word, 0);
+  return first.length == word.size() && WritingOf(first.code_point) == Writing::kUnspaced;
+}
+
 }  // namespace kvasir

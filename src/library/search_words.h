@@ -17,6 +17,9 @@ namespace kvasir {
 // parts, and then the whole.
 std::vector<std::string> SearchWords(std::string_view text, size_t max_count = SIZE_MAX);
 
+// Whether one of those words is a single character of such a script, and so is found only where it stands alone.
+bool IsHalfOfPair(std::string_view word);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_LIBRARY_SEARCH_WORDS_H_

@@ -68,7 +68,7 @@ inline constexpr const char* kAnswersField = "X-Kvasir-Answers";
 // The same digest, for `kvasir batch`. If the request has an adapter, a space and that adapter's digest
 // (ModelState::adapter_tag) follow.
 inline constexpr const char* kModelField = "X-Kvasir-Model";
-// For `kvasir batch`: a digest of the name of the library's document that has answered, a space, and a
+// For `kvasir batch`: for each document of a library that was read, a digest of its name, a space, and a
 // digest of its text. On a 503, it is kDocumentsAreUnread if the library is still reading files.
 inline constexpr const char* kDocumentField = "X-Kvasir-Document";
 inline constexpr const char* kDocumentsAreUnread = "unread";

@@ -41,8 +41,8 @@ class QuotesTest(SourcesCase):
         server = self.ready_server()
         questions = [COMPARISON, "How long is the sabbatical?", COMPARISON + ", again"]
         prompt = self.shown(server, *questions)
-        self.assertIn(f"From severance.md:\n{SEVERANCE}\n\nFrom the document:\n{VACATION}\n\n{COMPARISON}", prompt)
-        self.assertIn(f"From the document:\n{SABBATICAL}\n\nHow long", prompt)
+        self.assertIn(f"From severance.md:\n{SEVERANCE}\n\nFrom the document:\n{VACATION}\n\nQuestion: {COMPARISON}", prompt)
+        self.assertIn(f"From the document:\n{SABBATICAL}\n\nQuestion: How long", prompt)
         self.assertEqual([prompt.count(quote) for quote in (SEVERANCE, VACATION, SABBATICAL)], [1, 2, 2])
         earlier = ask(server, "", user(*questions[:2]), model="kb")
         reply = ask(server, "", user(*questions), model="kb")
@@ -155,7 +155,7 @@ class RepliesTest(SourcesCase):
         self.assertEqual(len(documents(server, query="kitchen sabbatical")["data"]), 1)
         for query in ({"query": "kitchen salary"}, {"query": "benefits"}, {"query": "weeks", "model": "kb/hr"}, {"query": '"weeks" OR NEAR(*'}):
             self.assertEqual(documents(server, **query)["data"], [], query)
-        for query in ({"query": "?!"}, {"query": " ".join(map(str, range(33)))}, {"query": "a", "search": "b"}):
+        for query in ({"query": "?!"}, {"query": "猫"}, {"query": " ".join(map(str, range(33)))}, {"query": "a", "search": "b"}):
             self.assertEqual(documents(server, **query)["error"]["param"], "query")
 
 

@@ -231,7 +231,7 @@ void HandleChat(const ApiCall& call) {
   if (auto error = RenderRequest(call, PromptUse::kCompute, &request, &chat))
     return call.Fail(*error);
   Generation generation = BeginGeneration(call, std::move(request.generation), 1);
-  if (!request.prompt.document.empty() && call.begun == nullptr)
+  if (!request.prompt.document.empty() && !FailsOver(call))
     generation.model_name = fmt::format("{}/{}", call.named_prompt->name, request.prompt.document);
   generation.sources = std::move(request.prompt.sources);
   GenerationParameters& parameters = generation.parameters;

@@ -108,8 +108,11 @@ Generation BeginGeneration(const ApiCall& call, GenerationParameters parameters,
     generation.created = origin->created;
   }
   if (const BegunAnswer* begun = call.begun.get()) {
-    generation.model_name = begun->model_name;
-    generation.fingerprint = begun->fingerprint;
+    // A client's retry gets a library's current texts.
+    if (call.documents == nullptr || FailsOver(call)) {
+      generation.model_name = begun->model_name;
+      generation.fingerprint = begun->fingerprint;
+    }
     generation.created = begun->created;
     generation.random = begun->random;
   }

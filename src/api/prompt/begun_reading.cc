@@ -64,8 +64,9 @@ std::string BookmarkOfQuotes(const ApiCall& call) {
 
 std::optional<ChatReading> ReadingOfBegunAnswer(const ApiCall& call, const Library& library) {
   if (!FailsOver(call) || call.route.endpoint == ApiEndpoint::kDocuments) return std::nullopt;
-  ChatReading reading = {
-      FindTaggedPart(library, NameOfBegunDocument(call), call.begun->fingerprint)};
+  const std::string name =
+      DocumentName(call.named_prompt->PathIn(call.begun->model_name).value_or(""));
+  ChatReading reading = {FindTaggedPart(library, name, call.begun->fingerprint)};
   if (call.begun->quotes.empty())  // A server of 0.14.0 has begun it.
     return reading.part.has_value() ? std::optional(reading) : std::nullopt;
   BookmarkReader reader(call.begun->quotes);
@@ -77,10 +78,6 @@ std::optional<ChatReading> ReadingOfBegunAnswer(const ApiCall& call, const Libra
   }
   if (!TakeQuotes(reader, library, &reading.sources)) return std::nullopt;
   return reading;
-}
-
-std::string NameOfBegunDocument(const ApiCall& call) {
-  return DocumentName(call.named_prompt->PathIn(call.begun->model_name).value_or(""));
 }
 
 }  // namespace kvasir

@@ -7,7 +7,6 @@
 #define KVASIR_API_PROMPT_BEGUN_READING_H_
 
 #include <optional>
-#include <string>
 
 #include "api/call.h"
 #include "library/chat_reading.h"
@@ -19,9 +18,6 @@ class Library;
 // What an answer that fails over has begun with, even if the files have changed since. nullopt for any
 // other call, and if this server does not know one of the texts.
 std::optional<ChatReading> ReadingOfBegunAnswer(const ApiCall& call, const Library& library);
-
-// The name of its document; empty if it has none. REQUIRES: call.begun.
-std::string NameOfBegunDocument(const ApiCall& call);
 
 }  // namespace kvasir
 

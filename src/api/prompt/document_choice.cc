@@ -5,10 +5,9 @@
 #include <vector>
 
 #include "api/handlers.h"
-#include "api/handover/bookmarks.h"
-#include "api/prompt/begun_reading.h"
 #include "api/prompt/named_start.h"
 #include "api/prompt/quoted_chat.h"
+#include "base/strings.h"
 #include "library/library.h"
 
 namespace kvasir {
@@ -24,16 +23,6 @@ constexpr size_t kDocumentTagDigits = 16;
 void NameDocuments(const std::string& asked, ApiCall* call) {
   call->documents = std::make_shared<const NamedDocuments>(
       NamedDocuments{asked, DocumentName(call->named_prompt->PathIn(asked).value_or(""))});
-}
-
-LibraryChoice ChooseForCall(const ApiCall& call, const LibraryView& view,
-                            std::span<const std::string> questions) {
-  LibraryChoice choice = view.Choose(call.documents->path, questions);
-  if (call.begun == nullptr) return choice;
-  const std::shared_ptr<const LibraryFile> begun = view.Find(NameOfBegunDocument(call));
-  const bool is_chosen = !choice.files.empty() && choice.files.front() == begun;
-  if (begun == nullptr || is_chosen || !begun->wins_questions()) return choice;
-  return view.Choose(begun->file.name, questions);
 }
 
 std::optional<ApiError> CheckDocumentIsNotErased(const ApiCall& call) {
@@ -69,9 +58,11 @@ std::string TagsOfReading(const ChatReading& reading) {
   return tags;
 }
 
-std::string BatchTagsOf(const Document& document) {
-  return fmt::format("{} {}", ToHex(DigestOfText(document.name)).substr(0, kDocumentTagDigits),
-                     document.text_digest.substr(0, kDocumentTagDigits));
+std::string BatchTagsOf(const ChatReading& reading) {
+  return JoinTexts(reading.DocumentsRead(), " ", [](const std::shared_ptr<const Document>& one) {
+    return fmt::format("{} {}", ToHex(DigestOfText(one->name)).substr(0, kDocumentTagDigits),
+                       one->text_digest.substr(0, kDocumentTagDigits));
+  });
 }
 
 void SetDocumentText(const ApiCall& call, ChatPromptInput* input) {

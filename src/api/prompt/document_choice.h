@@ -5,7 +5,6 @@
 
 #include <memory>
 #include <optional>
-#include <span>
 #include <string>
 
 #include "api/call.h"
@@ -30,11 +29,6 @@ struct NamedDocuments {
 // An answer may finish with an old text, but not after a clear of its library.
 std::optional<ApiError> CheckDocumentIsNotErased(const ApiCall& call);
 
-// LibraryView::Choose within the call's documents. An answer that has begun keeps its document, even
-// if this server has further ones by now.
-LibraryChoice ChooseForCall(const ApiCall& call, const LibraryView& view,
-                            std::span<const std::string> questions);
-
 // Sets the `named_text`, `document` and `quotes` of `input`. REQUIRES: the call has passed WithDocument.
 void SetDocumentText(const ApiCall& call, ChatPromptInput* input);
 
@@ -43,7 +37,7 @@ std::string TagOfPart(const ChosenPart& part);
 // For an answer's fingerprint: a tag for the quotes and one for the part, each after a dash, if it has them.
 std::string TagsOfReading(const ChatReading& reading);
 // The value of kDocumentField. Thread: any.
-std::string BatchTagsOf(const Document& document);
+std::string BatchTagsOf(const ChatReading& reading);
 
 // Breaks up the words of a document that the chat template would obey. Thread: any.
 void DisarmSwitches(const ServedModel& model, std::string* text);

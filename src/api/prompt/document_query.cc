@@ -1,5 +1,6 @@
 #include "api/prompt/document_query.h"
 
+#include <algorithm>
 #include <vector>
 
 #include "base/strings.h"
@@ -32,6 +33,9 @@ std::optional<ApiError> ReadDocumentQuery(const ApiCall& call, DocumentQuery* ou
   if (!out->search.empty())
     return BadField("query", "'query' searches the texts, and 'search' the names; send only one");
   const std::vector<std::string> words = SearchWords(RepairUtf8(text));
+  if (std::ranges::any_of(words, IsHalfOfPair))
+    return BadField(
+        "query", "In scripts such as Chinese, each word of 'query' needs at least two characters");
   out->words.insert(words.begin(), words.end());
   if (out->words.empty() || out->words.size() > DocumentIndex::kMaxSearchedWords)
     return BadField("query", "'query' must have from 1 to {} words",

@@ -103,7 +103,7 @@ class DocumentWait : public std::enable_shared_from_this<DocumentWait> {
     DocumentQuery query;
     if (call_.route.endpoint != ApiEndpoint::kDocuments || ReadDocumentQuery(call_, &query) ||
         query.words.empty())
-      return ChooseForCall(call_, *view_, asked_.questions);
+      return view_->Choose(call_.documents->path, asked_.questions);
     // One more shows whether the list goes on.
     return view_->Search(call_.documents->path, query.words, query.after, query.limit + 1);
   }
@@ -180,7 +180,7 @@ class DocumentWait : public std::enable_shared_from_this<DocumentWait> {
 
   void Finish(ChatReading reading) {
     if (reading.part.has_value() && is_from_batch())
-      call_.exchange->reply_headers().Add(kDocumentField, BatchTagsOf(*reading.part->document));
+      call_.exchange->reply_headers().Add(kDocumentField, BatchTagsOf(reading));
     NamedDocuments named = *call_.documents;
     named.view = view_;
     named.reading = std::move(reading);

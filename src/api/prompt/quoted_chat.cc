@@ -75,7 +75,8 @@ class QuotedChat {
     if (!sentences.empty()) text += "From the document:\n";
     for (const Quote& sentence : sentences) text += fmt::format("{}\n", sentence.text());
     if (!sentences.empty()) text += "\n";
-    return text + turn.note;
+    text += turn.note;
+    return text.empty() ? text : text + "Question: ";
   }
 
   const ChatReading& reading_;
@@ -128,7 +129,11 @@ void AddQuotes(const ServedModel& model, const PromptOptions& options, ChatPromp
   input.sources = GivenSources(reading, {});
   for (const QuoteCut& cut : CutsOf(reading.turns.size())) {
     const QuotedChat quoted(model, *input.quotes, *chat, cut);
-    if (count(quoted.chat()) > limit) continue;
+    if (count(quoted.chat()) > limit) {
+      // A chat that is too long by itself is not rendered for every cut.
+      if (cut.first_turn == 0 && count(*chat) > limit) return;
+      continue;
+    }
     input.sources = GivenSources(reading, quoted.texts());
     *chat = quoted.chat();
     return;

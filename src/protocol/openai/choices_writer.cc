@@ -71,7 +71,8 @@ void ChoicesWriter::ShowProgress(size_t prompt, const PromptProgress& progress) 
 // Some clients take the kind of the message from the first chunk, so that one has the role.
 void ChoicesWriter::SendEmptyEvent() {
   if (style_.chat && stream_->sent() == 0 && !parameters_.return_progress) {
-    return stream_->Send({}, FormatRoleChunk(style_, 0));
+    stream_->Send({}, FormatRoleChunk(style_, 0));
+    return style_.sources.clear();
   }
   const auto open = std::ranges::find(choices_, false, &Choice::finished);
   if (open != choices_.end()) stream_->Send({}, FormatChunk(style_, {.index = open->piece.index}));
@@ -131,6 +132,7 @@ void ChoicesWriter::Begin(const ShownPrompt& prompt, Choice& choice) {
     if (!role_came_early_.has_value())
       role_came_early_ = stream_->sent() > 0 && !parameters_.return_progress;
     std::string chunk = FormatRoleChunk(style_, piece.index, prompt.ids);
+    style_.sources.clear();  // Clients may join the lists of all chunks.
     if (*role_came_early_) RemoveFirstRole(&chunk);
     return stream_->Send({}, chunk);
   }

@@ -28,7 +28,7 @@ struct ReplyStyle {
   int64_t created = 0;  // Unix time.
   std::string model;
   std::string fingerprint;
-  std::string sources;  // From SourcesMember. A stream has it in each role chunk.
+  std::string sources;  // From SourcesMember. A stream has it in a role chunk.
   bool flex = false;
   const Tokenizer* tokenizer = nullptr;  // Names the tokens of log-probabilities.
   bool logprobs = false;

@@ -58,7 +58,7 @@ class LibraryCase(PromptCase):
         reply = ask(door, who, chat, model=model, **fields)
         self.assertEqual(reply["model"], f"kb/{name}")
         quotes = [source["text"] for source in reply["sources"] if TOPICS[name] in source["text"] and TOPICS[name] in chat[0]["content"].lower()]
-        chat = [message("user", "".join(f"From the document:\n{quote}\n\n" for quote in quotes) + chat[0]["content"]), *chat[1:]]
+        chat = [message("user", "".join(f"From the document:\n{quote}\n\nQuestion: " for quote in quotes) + chat[0]["content"]), *chat[1:]]
         self.assertTrue(all(quote in DOCUMENTS[name] for quote in quotes))
         self.assertLessEqual(computed(reply) - sum(len(one["content"]) + 16 for one in chat), 32)
         system = message("system", f"{INSTRUCTION}\n\nDocument: {name}\n\n{DOCUMENTS[name]}")
