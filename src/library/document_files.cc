@@ -218,7 +218,10 @@ StatusOr<std::string> ReadDocumentFile(const DocumentFile& file) {
   const std::string path = fmt::format("/proc/self/fd/{}", opened.get());
   StatusOr<std::string> bytes = ReadBinary(path, kMaxTextBytes);
   if (bytes.ok()) return bytes;
-  return MakeStatus(bytes.status().code(), "{}", MessageOf(bytes.status()).substr(path.size() + 2));
+  // The server may read a file that it has opened. So unless that is too long, the disk has failed.
+  const bool is_too_long = absl::IsInvalidArgument(bytes.status());
+  return MakeStatus(is_too_long ? StatusCode::kInvalidArgument : StatusCode::kUnavailable, "{}",
+                    MessageOf(bytes.status()).substr(path.size() + 2));
 }
 
 }  // namespace kvasir

@@ -120,6 +120,7 @@ bool Library::ReadDueFiles() {
       if (entry.read_at > now || entry.is_wanted != is_wanted) continue;
       if (stops_.load() || clock_.Now() > now + kMaxReadingUs) return false;
       Read(entry);
+      if (!fault_.empty()) return false;
     }
   }
   return true;
@@ -134,6 +135,13 @@ void Library::Read(Entry& entry) {
   // A library that is too large reads only what may make it smaller.
   if (table_.text_bytes() > kMaxBytes && !shown->wins_questions()) return;
   const auto [bytes, is_as_listed] = folder_.Read(file);
+  // In the first scan, any question may be for this file. The next listing ends the fault.
+  if (!is_open_ && absl::IsUnavailable(bytes.status())) {
+    fault_ = fmt::format("{}: {}; repair its disk, or remove the file",
+                         WithEscapedControls(file.path), MessageOf(bytes.status()));
+    is_published_ = false;
+    return;
+  }
   // A file that grows all the time must not hold up the first scan. Requests check it anyway.
   // After a fault of the disk, the document waits too, so that no other one gets its questions.
   const bool must_wait = shown->wins_questions()

@@ -10,6 +10,7 @@
 //   KVASIR_TEST_KERNEL=NAME   the kernel has this release, and every disk has 1 TiB free
 //   KVASIR_TEST_SLEPT=FILE    the date is as many hours ahead as this file has bytes
 //   KVASIR_TEST_HANG=FOLDER   calls with a path below it wait while the file FOLDER.hangs exists
+//   KVASIR_TEST_FAULT=FILE    it cannot be opened while FILE.open exists, nor read while FILE.read does
 #include <dirent.h>
 #include <dlfcn.h>
 #include <fcntl.h>
@@ -47,6 +48,14 @@ void WaitOutHang(const char* path) {
   char flag[PATH_MAX];
   snprintf(flag, sizeof(flag), "%s.hangs", folder);
   while (faccessat(AT_FDCWD, flag, F_OK, 0) == 0) usleep(100'000);
+}
+
+bool HasFault(const char* path, const char* call) {
+  const char* const file = getenv("KVASIR_TEST_FAULT");
+  char real[PATH_MAX], flag[PATH_MAX];
+  if (file == nullptr || realpath(path, real) == nullptr || strcmp(real, file) != 0) return false;
+  snprintf(flag, sizeof(flag), "%s.%s", file, call);
+  return faccessat(AT_FDCWD, flag, F_OK, 0) == 0;
 }
 
 bool ExceedsQuota(off_t more_bytes, off_t more_files) {
@@ -100,6 +109,11 @@ int flock(int file, int how) noexcept {
   return static_cast<int>(syscall(SYS_flock, file, how));
 }
 
+FILE* fopen(const char* path, const char* mode) {
+  if (HasFault(path, "read")) path = "/proc/self/mem";  // Reading the address 0 gives EIO.
+  return reinterpret_cast<decltype(&fopen)>(dlsym(RTLD_NEXT, "fopen"))(path, mode);
+}
+
 FILE* fopen64(const char* path, const char* mode) {
   const char* const mounts = getenv("KVASIR_TEST_MOUNTS");
   return fopen(mounts != nullptr && strcmp(path, "/proc/self/mountinfo") == 0 ? mounts : path,
@@ -143,6 +157,7 @@ int open(const char* path, int flags, ...) {
   const mode_t mode = va_arg(rest, mode_t);
   va_end(rest);
   WaitOutHang(path);
+  if (HasFault(path, "open")) return Refuse(EIO);
   if ((flags & O_CREAT) != 0 && strstr(path, "/clear-") != nullptr && ExceedsQuota(0, 1))
     return Refuse(EDQUOT);
   return openat(AT_FDCWD, path, flags, mode);

@@ -166,6 +166,25 @@ class DisksTest(StatesCase):
         hang.unlink()
         self.assertIn("Document: boiler.txt", answer(server, "Boiler?", model="sales", who=RIVAL))
 
+    def test_a_file_that_its_disk_cannot_open_or_read_keeps_its_questions_and_its_text(self):
+        page = self.put("boiler.html", "Boilers and salaries").resolve()
+        options = self.library()
+        env = self.env | {"LD_PRELOAD": FILE_SYSTEM, "KVASIR_TEST_FAULT": str(page)}
+        question = "Boilers and salaries?"
+        for call in ("read", "open"):
+            fault = pathlib.Path(f"{page}.{call}")
+            with self.server(*options, disk="kv", env=env) as server:
+                self.assertIn("Document: boiler.html", answer(server, question))
+                fault.touch()
+                os.utime(page)
+                self.assertRegex(shown(server, question), "^503", call)
+                self.assertIn("Document: hr/leave.txt", answer(server, "Holidays?"))
+            with self.server(*options, disk="kv", env=env) as server:
+                wait_until(lambda server=server: re.match("503.*boiler.html.*Input/output error", shown(server, question)), "the cause")
+                self.assertTrue(self.keeps("Boilers and salaries"))
+                fault.unlink()
+                self.assertIn("Document: boiler.html", answer(server, question))
+
     def test_a_start_without_the_disk_answers_and_erases_nothing_but_a_clear_does(self):
         for point in (self.root, self.root / "hr"):
             with self.subTest(point.name):
