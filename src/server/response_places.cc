@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <cctype>
+#include <cerrno>
 #include <utility>
 
 #include "io/descriptor.h"
@@ -106,6 +107,8 @@ void AnnounceTable(const RecordStore::Options& options) {
 StatusOr<bool> FolderHasResponses(const std::string& folder) {
   const FolderDisk disk = FolderDisk::Probe(folder);
   if (disk.is_absent()) return Internal("{}", disk.absence());
+  // A service or a container may have another user's HOME. It has stored nothing there.
+  if (::access(folder.c_str(), F_OK) != 0 && errno == EACCES) return false;
   return HasResponses(*OpenFolderSource(folder), UnixTimeUs());
 }
 
@@ -119,17 +122,16 @@ Status CheckNoResponsesAreHidden(const StoreFlags& flags) {
   const FolderDisk disk = flags.has_noted_disk() ? flags.disk_at_start : FolderDisk::Probe(own);
   if (disk.is_absent() || !RecordTable({disk}).IsUnused()) return OkStatus();
   const StatusOr<bool> has_responses = FolderHasResponses(state);
-  if (!has_responses.ok()) {
-    LogOnce(fmt::format(
-        "warning: {} may have stored responses, which this server neither reads nor erases: {}",
-        state, MessageOf(has_responses.status())));
-  }
-  if (!has_responses.value_or(false)) return OkStatus();
+  if (!has_responses.value_or(true)) return OkStatus();
+  const std::string hidden =
+      has_responses.ok()
+          ? "hides those in the state folder"
+          : fmt::format("may hide some in the state folder, which cannot be read ({})",
+                        MessageOf(has_responses.status()));
   return InvalidArgument(
-      "--kv-disk would get a new database of stored responses, which hides those in the state "
-      "folder. To go on with them, add --responses {}; to keep this server apart from them, add "
-      "--responses {}",
-      state, own);
+      "--kv-disk would get a new database of stored responses, which {}. To go on with them, add "
+      "--responses {}; to keep this server apart from them, add --responses {}",
+      hidden, state, own);
 }
 
 StatusOr<ResponsePlace> PrepareResponsePlace(const StoreFlags& flags) {

@@ -150,6 +150,20 @@ class NewKvDiskTest(PlacesTest, ProgramTest):
             with self.automatic("--kv-disk", self.kv, *responses) as server:
                 self.assertEqual(status(server, self.first), expected)
 
+    def test_a_database_that_cannot_be_read_may_have_responses(self):
+        with contextlib.closing(sqlite3.connect(f"{self.state}/responses.db")) as database:
+            database.execute("PRAGMA user_version = 99")
+        self.is_refused("--kv-disk", self.kv)
+        self.automatic("--kv-disk", self.kv, "--responses", self.kv)
+
+    def test_a_home_that_the_server_may_not_enter_stops_no_start(self):
+        home = pathlib.Path(self.folder, "state")
+        self.addCleanup(home.chmod, 0o700)
+        home.chmod(0)
+        prefix = ["setpriv", "--bounding-set=-all"] * (os.getuid() == 0)
+        with Server(self.models["red"], "--kv-disk", self.kv, "--kv-memory", "32M", env=self.environment(), prefix=prefix) as server:
+            self.assertTrue(turn(server)["store"])
+
     def test_an_erased_response_stops_no_start(self):
         with self.automatic() as server:
             clear(server)
