@@ -141,9 +141,10 @@ DocumentText DocumentReader::Find(std::string_view name, std::string_view bytes)
   if (format == "text") return TextFrom(std::string(bytes), format, "");
   KeptText found = FindKeptText(kept_, format, bytes);
   if (found.edition.empty()) return std::move(found.document);
-  const StatusOr<std::string> edition = converters_.Edition(format, /*stops=*/false);
-  if (edition.ok() && *edition != found.edition) {
-    return {.status = NotFound("another release has converted it"),
+  // The scan must not wait for a slow program. Convert does, on the file's own thread.
+  const StatusOr<std::string> edition = converters_.Edition(format, /*stops=*/true);
+  if (edition.ok() ? *edition != found.edition : absl::IsUnavailable(edition.status())) {
+    return {.status = NotFound("another release may have converted it"),
             .kept_name = found.document.kept_name,
             .needs_conversion = true};
   }
@@ -154,9 +155,14 @@ DocumentText DocumentReader::Find(std::string_view name, std::string_view bytes)
 DocumentText DocumentReader::Convert(std::string_view name, std::string_view bytes,
                                      const std::atomic<bool>& stops) const {
   const std::string_view format = FormatOfDocument(name);
-  const std::string kept_name = KeptName(kept_, format, bytes);
-  const StatusOr<ConvertedDocument> conversion = converters_.Convert(format, bytes, stops);
+  KeptText found = FindKeptText(kept_, format, bytes);
+  const StatusOr<std::string> edition = converters_.Edition(format, stops);
+  if (edition.ok() && *edition == found.edition && !found.document.needs_conversion)
+    return std::move(found.document);
+  const StatusOr<ConvertedDocument> conversion =
+      edition.ok() ? converters_.Convert(format, bytes, stops) : edition.status();
   if (conversion.ok()) {
+    const std::string kept_name = KeptName(kept_, format, bytes);
     kept_.Keep(kept_name, KeptForm(*conversion));
     DocumentText document = TextFrom(conversion->markdown, format, conversion->warning);
     document.kept_name = kept_name;
@@ -164,7 +170,6 @@ DocumentText DocumentReader::Convert(std::string_view name, std::string_view byt
   }
 
   const Status& fault = conversion.status();
-  KeptText found = FindKeptText(kept_, format, bytes);
   DocumentText document = std::move(found.document);
   const bool is_of_earlier_release = found.edition.empty();
   // That release gave an ODT file to the same pandoc, which misreads it.

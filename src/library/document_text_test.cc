@@ -64,6 +64,23 @@ TEST_F(KeptTexts, AnotherReleaseConvertsAgainButAMissingOneLosesNoText) {
   EXPECT_EQ(Convert("a.html").text, "second\n");
 }
 
+TEST_F(KeptTexts, OnlyAConversionWaitsForAProgramThatIsSlowToTellItsRelease) {
+  Install("pandoc", "3.12", "echo first");
+  Convert("a.html");
+  std::ofstream(work_ / "pandoc") << fmt::format("#!/bin/sh\necho >>{}/asked; exec sleep 99\n",
+                                                 work_.string());
+  const DocumentReader reader(kept_);
+  for (int i = 0; i < 3; ++i) {
+    const DocumentText text = reader.Find("a.html", "bytes");
+    EXPECT_TRUE(absl::IsNotFound(text.status) && text.needs_conversion && !text.kept_name.empty());
+  }
+  std::error_code is_missing;  // On a busy machine, the script may not have come so far.
+  EXPECT_TRUE(std::filesystem::file_size(work_ / "asked", is_missing) <= 1 || is_missing);
+  Install("pandoc", "3.12", "echo needless");
+  EXPECT_EQ(reader.Convert("a.html", "bytes", /*stops=*/false).text, "first\n");
+  EXPECT_FALSE(reader.Find("a.html", "bytes").needs_conversion);
+}
+
 TEST_F(KeptTexts, ATextWithComplaintsGetsAnotherTryAtTheNextStart) {
   Install("pandoc", "3.12", "echo half; echo lost the rest >&2");
   EXPECT_FALSE(Convert("a.html").needs_conversion);
@@ -95,12 +112,12 @@ TEST_F(KeptTexts, ThatOfTheEarlierReleaseServesUntilAConverterReplacesIt) {
 
 TEST_F(KeptTexts, ATooOldConverterIsNamedAndTriedAgain) {
   Install("pandoc", "2.9", "echo Unknown option --sandbox >&2; echo Try --help >&2; exit 6");
-  const DocumentText text = Convert("a.epub");
+  const DocumentText text = Convert("a.html");
   EXPECT_THAT(MessageOf(text.status),
               AllOf(HasSubstr("--sandbox"), HasSubstr("pandoc 2.9"), HasSubstr("'pandoc>=3.12'")));
   EXPECT_TRUE(text.needs_conversion);
   Install("pandoc", "3.12", "exit 64");
-  EXPECT_FALSE(Convert("a.epub").needs_conversion);
+  EXPECT_FALSE(Convert("a.html").needs_conversion);
 }
 
 TEST_F(KeptTexts, AStartErasesOnlyTheWorkFoldersOfKilledServers) {

@@ -9,13 +9,13 @@ namespace kvasir {
 namespace {
 
 constexpr TimeUs kMaxAskingUs = 5'000'000, kKnownForUs = 5'000'000;
-// A library's scan waits for the answer, so a program that hangs is asked rarely.
-constexpr TimeUs kHangKnownForUs = 300'000'000;
+// A library's scan waits so long, and only once.
+constexpr TimeUs kMaxHurriedAskingUs = 1'000'000;
 
 StatusOr<ProgramRelease> AskForRelease(const ConverterProgram& program,
-                                       const std::atomic<bool>& stops) {
+                                       const std::atomic<bool>& stops, TimeUs time_us) {
   const StatusOr<Converted> answer =
-      RunConverter({program.command, program.version_option}, "", stops, {.time_us = kMaxAskingUs});
+      RunConverter({program.command, program.version_option}, "", stops, {.time_us = time_us});
   if (absl::IsNotFound(answer.status()))
     return NotFound("{}; install the package {}", MessageOf(answer.status()),
                     program.debian_package);
@@ -49,20 +49,27 @@ std::string ProgramRelease::HowToUpgrade() const {
       program->conda_package);
 }
 
+// With `stops` set, it gives the last answer, however old. Without one, it asks in a hurry, and
+// fails with kUnavailable if the program is too slow for that.
 StatusOr<ProgramRelease> InstalledProgram::Release(const std::atomic<bool>& stops) const {
+  const bool is_hurried = stops.load();
   {
     MutexLock lock(mutex_);
-    if (SteadyClock().Now() < known_until_) return release_;
+    const bool was_asked = known_until_ != 0;
+    if (is_hurried ? was_asked : SteadyClock().Now() < known_until_) return release_;
   }
   const TimeUs asked_at = SteadyClock().Now();
-  StatusOr<ProgramRelease> release = AskForRelease(program_, stops);
+  StatusOr<ProgramRelease> release =
+      is_hurried ? AskForRelease(program_, /*stops=*/false, kMaxHurriedAskingUs)
+                 : AskForRelease(program_, stops, kMaxAskingUs);
   // A missing program costs nothing to look for, and a stop is only the caller's.
-  if (absl::IsNotFound(release.status()) || stops.load()) return release;
+  if (absl::IsNotFound(release.status()) || stops.load() != is_hurried) return release;
   MutexLock lock(mutex_);
-  release_ = release;
-  const TimeUs now = SteadyClock().Now();
-  known_until_ = now + (now - asked_at < kMaxAskingUs ? kKnownForUs : kHangKnownForUs);
-  return release;
+  known_until_ = SteadyClock().Now();
+  if (is_hurried && !release.ok() && known_until_ - asked_at >= kMaxHurriedAskingUs)
+    return release_ = MakeStatus(StatusCode::kUnavailable, "{}", MessageOf(release.status()));
+  known_until_ += kKnownForUs;
+  return release_ = release;
 }
 
 }  // namespace kvasir
