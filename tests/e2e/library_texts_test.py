@@ -13,7 +13,7 @@ import unittest
 from cli_harness import wait_until
 from plain_environment import USERS_ENVIRONMENT
 from support.library_case import LibraryCase, documents
-from support.office_files import field, odt_file, paragraph, run, values, word_file
+from support.office_files import epub_file, field, odt_file, paragraph, run, values, word_file
 from support.page import pdf_of
 
 ROOT = pathlib.Path(__file__).parents[2]
@@ -139,6 +139,26 @@ HARD_ODT = {
     "lists in cells": odt_table(odt_row("<table:table-cell><text:list><text:list-item><text:p>77</text:p></text:list-item></text:list></table:table-cell>")),
 }
 
+# The text that each list of a page gives.
+LISTS = {
+    '<ol><li>a</li><li data-value="2" title="x>y" VALUE=7>b<ul><li>c</li></ul></li><!-- <li> --><li>d</li></ol>': "1. a 7. b - c 8. d",
+    '<ol type="a" start="25"><li>a<ol type="I"><li value="4">b</li></ol></li><li>c</li><li>d</li></ol>': "y. a IV. b z. c - d",
+    '<ol reversed="" start="3"><li>a</li><li>b</li></ol>': "3. a 2. b",
+    '<ol reversed=""><li>a</li><li>b</li></ol>': "- a - b",
+    '<ol style="list-style: lower-roman"><li>a</li><li type="A">b</li><li>c</li></ol>': "i. a B. b iii. c",
+    '<ol style="list-style-type: none"><li>4.1 a</li></ol>': "- 4.1 a",
+}
+# LibreOffice puts all text of a book into spans, and has such styles for them.
+SPAN_STYLES = """.plain {} .bold { font-weight: bold; } .struck { text-decoration:  line-through; }
+.raised { font-size: 0.8em; position: relative; top: -0.33em; vertical-align: baseline; }
+.lowered { font-size: 0.8em; position: relative; top: 0.08em; vertical-align: baseline; } p .nested { vertical-align: super; }"""
+
+
+def spans(*pieces):
+    """A piece is a class and a text, or only a text."""
+    pairs = (("plain", piece) if isinstance(piece, str) else piece for piece in pieces)
+    return '<p class="text">' + "".join(f'<span class="{name}">{text}</span>' for name, text in pairs) + "</p>"
+
 
 class SystemConvertersTest(LibraryCase):
     def path(self):
@@ -194,6 +214,19 @@ class SystemConvertersTest(LibraryCase):
             else:
                 self.assertIn("77", read[f"{kind}.odt"]["text"])
 
+    def assert_page_and_book_read(self, body, wanted, css=""):
+        read = self.read({"page.html": f"<style>{css}</style>{body}", "book.epub": epub_file(body, css)})
+        self.assertEqual({name: entry["words"] for name, entry in read.items()}, dict.fromkeys(read, wanted))
+
+    def test_an_item_of_a_page_or_a_book_has_its_true_number_or_none(self):
+        self.assert_page_and_book_read("<p>Next</p>".join(LISTS), " Next ".join(LISTS.values()))
+
+    def test_spans_neither_split_a_number_nor_join_two(self):
+        body = (spans("Fee 1", ("bold", "5"), "00 for 10", ("raised", "6"), " of H", ("lowered", "2"), "O in ", ("struck", "10"), "20 days")
+                + spans(("unknown", "T"), "ake 10", ("nested", "-3"), " or 5.", ("unknown", "2"))
+                + '<p>7<span style="vertical-align: super">1</span> 8<span id="page9">9</span> 1<span lang="en">2</span></p>')
+        self.assert_page_and_book_read(body, "Fee 1500 for 10<sup>6</sup> of H<sub>2</sub>O in ~~10~~20 days Take 10 -3 or 5. 2 7<sup>1</sup> 8 9 12", SPAN_STYLES)
+
     def test_a_pdf_keeps_its_numbers_apart_and_names_its_losses(self):
         numbers = line(150, "From 3-") + line(136, "5 at $40", ("2",), " each") + line(50, ("12",), "30 days")
         read = self.read({"numbers.pdf": pdf_of(numbers, line(50, ("1",), " and 120")), "gap.pdf": pdf_of(line(50, "One"), "", line(50, "Three") + "oops"),
@@ -213,6 +246,10 @@ class CurrentConvertersTest(SystemConvertersTest):
     def path(self):
         return subprocess.run([ROOT / "tools/with_converters.sh", "printenv", "PATH"], env=USERS_ENVIRONMENT, capture_output=True, text=True,
                               check=True).stdout.strip()
+
+    def test_a_formula_is_read_once(self):
+        drawn = '<span class="katex-html"><span class="mord">1</span><span class="mord">0</span></span>'
+        self.assert_page_and_book_read(f'<p>Sum <math xmlns="http://www.w3.org/1998/Math/MathML"><mn>10</mn></math>{drawn}</p>', "Sum $`10`$")
 
     def test_they_are_current(self):
         self.assertFalse(self.is_older(["pandoc", "--version"], (3, 12)) or self.is_older(["mutool", "-v"], (1, 27)))

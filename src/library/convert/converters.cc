@@ -1,13 +1,18 @@
 #include "library/convert/converters.h"
 
+#include <algorithm>
+#include <memory>
 #include <utility>
 #include <vector>
 
 #include "base/control_characters.h"
 #include "base/strings.h"
 #include "library/convert/html_charset.h"
+#include "library/convert/html_lists.h"
+#include "library/convert/html_spans.h"
 #include "library/convert/markdown.h"
 #include "library/convert/odt_file.h"
+#include "library/convert/office_archive.h"
 #include "library/convert/pdf_pages.h"
 #include "library/convert/word_file.h"
 
@@ -15,15 +20,37 @@ namespace kvasir {
 namespace {
 
 // Raise it when a change in this folder gives files other texts.
-constexpr int kStepsEdition = 1;
+constexpr int kStepsEdition = 2;
+
+StatusOr<std::string> PlainPage(std::string_view bytes) {
+  KV_ASSIGN_OR_RETURN(const std::string page, PageAsUtf8(std::string(bytes)));
+  if (static_cast<size_t>(std::ranges::count(page, '<')) > kMaxXmlTags)
+    return InvalidArgument("it has more than {} tags; divide it", kMaxXmlTags);
+  SpanStyles styles;
+  styles.AddSheetsOfPage(page);
+  return WithPlainLists(styles.WithoutSpans(page));
+}
+
+// A chapter may have any extension. Parts without spans and lists stay as they are.
+StatusOr<std::string> PlainEpubFile(std::string_view bytes) {
+  KV_ASSIGN_OR_RETURN(const std::unique_ptr<OfficeArchive> archive, OfficeArchive::Open(bytes));
+  KV_ASSIGN_OR_RETURN(auto parts, archive->UnpackTexts());
+  SpanStyles styles;
+  for (const auto& [name, text] : parts) {
+    if (LowerCase(name).ends_with(".css")) styles.AddSheet(text);
+    styles.AddSheetsOfPage(text);
+  }
+  for (auto& [name, text] : parts) text = WithPlainLists(styles.WithoutSpans(text));
+  return Zipped(parts);
+}
 
 // The input for pandoc.
 StatusOr<Converted> Prepared(std::string_view format, std::string_view bytes,
                              const ProgramRelease& pandoc) {
   if (format == "docx") return PlainWordFile(bytes);
-  if (format == "epub") return Converted{std::string(bytes)};
-  KV_ASSIGN_OR_RETURN(std::string prepared, format == "odt" ? PlainOdtFile(bytes, pandoc)
-                                                            : PageAsUtf8(std::string(bytes)));
+  KV_ASSIGN_OR_RETURN(std::string prepared, format == "odt"    ? PlainOdtFile(bytes, pandoc)
+                                            : format == "epub" ? PlainEpubFile(bytes)
+                                                               : PlainPage(bytes));
   return Converted{std::move(prepared)};
 }
 

@@ -6,6 +6,7 @@
 
 #include "base/strings.h"
 #include "io/charset.h"
+#include "library/convert/html_pieces.h"
 #include "protocol/inline_file.h"
 
 namespace kvasir {
@@ -35,23 +36,19 @@ std::string_view ValueInTag(std::string_view tag, std::string_view key) {
     std::string_view rest = TrimLeft(tag.substr(at + key.size()));
     if (!rest.starts_with('=')) continue;
     rest.remove_prefix(std::min(rest.find_first_not_of("=\"' \t\r\n"), rest.size()));
-    return rest.substr(0, rest.find_first_of("\"';/? \t\r\n"));
+    return rest.substr(0, rest.find_first_of("\"';/?> \t\r\n"));
   }
   return {};
 }
 
 // `page` is in lower case.
 std::string_view LabelOfPage(std::string_view page) {
-  for (size_t at = page.find('<'); at != std::string_view::npos; at = page.find('<', at)) {
-    const std::string_view rest = page.substr(at);
-    const std::string_view end = rest.starts_with("<!--")      ? "-->"
-                                 : rest.starts_with("<script") ? "</script"
-                                                               : ">";
-    const std::string_view tag = rest.substr(0, rest.find(end));
-    at += tag.size();
+  for (std::string_view rest = page; !rest.empty();) {
+    const HtmlPiece tag = TakeHtmlPiece(&rest);
     // The description of a page may speak of charsets.
-    if (!tag.starts_with("<meta") || !ValueInTag(tag, "name").empty()) continue;
-    if (const std::string_view label = ValueInTag(tag, "charset"); !label.empty()) return label;
+    if (tag.name != "meta" || tag.Attribute("name").has_value()) continue;
+    const std::string_view label = ValueInTag(tag.source, "charset");
+    if (!label.empty()) return label;
   }
   return page.starts_with("<?xml") ? ValueInTag(page.substr(0, page.find('>')), "encoding") : "";
 }

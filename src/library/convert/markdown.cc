@@ -19,7 +19,7 @@ StatusOr<Converted> RunPandoc(std::string_view bytes, std::string_view format, b
   const bool is_html = format == "html" || format == "epub";
   // Without --sandbox, a document could make pandoc read other files and URLs.
   std::vector<std::string> command = {
-      kPandoc.command, "--sandbox", "--wrap=none", "--to=gfm",
+      kPandoc.command, "--sandbox", "--wrap=none", is_html ? "--to=gfm+fancy_lists" : "--to=gfm",
       fmt::format("--from={}{}", format, is_html ? "-native_divs-native_spans" : "")};
   if (has_title) command.emplace_back("--standalone");
   StatusOr<Converted> converted = RunConverter(command, bytes, stops);
@@ -50,8 +50,9 @@ std::string WithPlainLabel(std::string_view line) {
   return is_label ? WithoutEscapes(word).append(line.substr(word.size())) : std::string(line);
 }
 
-// Whether the line has only an anchor, the edge of a section or the widths of columns.
+// Whether the line has only an anchor, the edge of a section or a list, or the widths of columns.
 bool IsLayoutLine(std::string_view line) {
+  if (TrimLeft(line) == "<!-- -->") return true;
   constexpr std::string_view kStarts[] = {"<col", "</colgroup", "<section", "</section",
                                           "<span id="};
   const auto begins_line = [line](std::string_view start) { return line.starts_with(start); };

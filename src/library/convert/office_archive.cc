@@ -9,13 +9,12 @@
 #include <utility>
 
 #include "base/byte_size.h"
+#include "base/strings.h"
 #include "text/utf8.h"
 
 namespace kvasir {
 namespace {
 
-// pandoc could not read more within its memory.
-constexpr size_t kMaxXmlBytes = size_t{64} << 20, kMaxXmlTags = 4'000'000;
 // Names and attributes are looked up again for each child, so these bound the time of a pass.
 constexpr int kMaxXmlDepth = 256;
 constexpr size_t kMaxXmlNameBytes = 256, kMaxXmlValueBytes = 4096;
@@ -93,6 +92,8 @@ zip_t* OpenZip(const ZipSource& source, int flags) {
   return archive;
 }
 
+}  // namespace
+
 // It writes a new archive, because libzip 1.7 frees the caller's buffer after changing one in memory.
 StatusOr<std::string> Zipped(const std::map<std::string, std::string>& files) {
   const ZipSource whole(zip_source_buffer_create(nullptr, 0, /*freep=*/0, nullptr),
@@ -117,8 +118,6 @@ StatusOr<std::string> Zipped(const std::map<std::string, std::string>& files) {
   if (zip_source_read(whole.get(), bytes.data(), bytes.size()) == std::ssize(bytes)) return bytes;
   return InvalidArgument("its parts cannot be packed again");
 }
-
-}  // namespace
 
 StatusOr<std::unique_ptr<OfficeArchive>> OfficeArchive::Open(std::string_view bytes) {
   const ZipSource file(zip_source_buffer_create(bytes.data(), bytes.size(), /*freep=*/0, nullptr),
@@ -186,6 +185,21 @@ StatusOr<std::string> OfficeArchive::Save() {
     KV_ASSIGN_OR_RETURN(files[name], Unpack(name));
   }
   return Zipped(files);
+}
+
+StatusOr<std::map<std::string, std::string>> OfficeArchive::UnpackTexts() {
+  constexpr std::string_view kOtherEnds[] = {"/",      ".jpg", ".jpeg", ".png", ".gif",
+                                             ".webp",  ".bmp", ".ttf",  ".otf", ".woff",
+                                             ".woff2", ".mp3", ".m4a",  ".mp4"};
+  std::map<std::string, std::string> files;
+  for (zip_int64_t index = 0; index < zip_get_num_entries(archive_, 0); ++index) {
+    const char* const name = zip_get_name(archive_, static_cast<zip_uint64_t>(index), 0);
+    if (name == nullptr) continue;
+    const auto ends_name = [lower = LowerCase(name)](auto end) { return lower.ends_with(end); };
+    if (std::ranges::any_of(kOtherEnds, ends_name)) continue;
+    KV_ASSIGN_OR_RETURN(files[name], Unpack(name));
+  }
+  return files;
 }
 
 std::vector<pugi::xml_node> ElementsBelow(pugi::xml_node root) {

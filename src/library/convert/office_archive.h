@@ -1,4 +1,4 @@
-// OfficeArchive: the zip file of a Word or ODT document, whose XML parts are changed in memory.
+// OfficeArchive: the zip file of a Word, ODT or EPUB document, whose parts are changed in memory.
 //
 // The file may be hostile, so the size and the depth of its XML are limited. Errors are
 // kInvalidArgument. Thread: one at a time.
@@ -22,6 +22,9 @@ class xml_node;
 
 namespace kvasir {
 
+// pandoc could not read more within its memory.
+inline constexpr size_t kMaxXmlBytes = size_t{64} << 20, kMaxXmlTags = 4'000'000;
+
 class OfficeArchive {
  public:
   // `bytes` must outlive the archive.
@@ -36,6 +39,8 @@ class OfficeArchive {
 
   // A zip file of the XML parts as they are now, without the pictures.
   StatusOr<std::string> Save();
+  // All parts by their names, apart from pictures, fonts and sounds.
+  StatusOr<std::map<std::string, std::string>> UnpackTexts();
 
  private:
   OfficeArchive() = default;
@@ -46,6 +51,9 @@ class OfficeArchive {
   size_t unpacked_bytes_ = 0;
   size_t tag_count_ = 0;
 };
+
+// A zip file of these parts.
+StatusOr<std::string> Zipped(const std::map<std::string, std::string>& files);
 
 // The elements below `root`, in the order of the text.
 std::vector<pugi::xml_node> ElementsBelow(pugi::xml_node root);

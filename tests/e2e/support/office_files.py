@@ -1,4 +1,4 @@
-"""Writes small Word and ODT files from their XML."""
+"""Writes small Word, ODT and EPUB files from their XML."""
 
 import io
 import zipfile
@@ -71,3 +71,13 @@ def odt_file(body, styles=""):
     return zip_of({"mimetype": kind, "META-INF/manifest.xml": part("manifest:manifest", ODT_NAMESPACES, entries),
                    "styles.xml": part("office:document-styles", ODT_NAMESPACES, f"<office:styles>{styles}</office:styles>"),
                    "content.xml": part("office:document-content", ODT_NAMESPACES, f"<office:body><office:text>{body}</office:text></office:body>")})
+
+
+def epub_file(body, css=""):
+    container = ('<container xmlns="urn:oasis:names:tc:opendocument:xmlns:container"><rootfiles>'
+                 '<rootfile full-path="book.opf" media-type="application/oebps-package+xml"/></rootfiles></container>')
+    package = ('<package xmlns="http://www.idpf.org/2007/opf"><metadata/><manifest><item id="a" href="a.xhtml" media-type="application/xhtml+xml"/>'
+               '<item id="b" href="b.png" media-type="image/png"/></manifest><spine><itemref idref="a"/></spine></package>')
+    return zip_of({"mimetype": "application/epub+zip", "META-INF/container.xml": container,
+                   "book.opf": package, "styles/": "", "styles/a.css": css, "b.png": b"\x89PNG",
+                   "a.xhtml": part("html", {}, f'<head><link href="styles/a.css" rel="stylesheet"/></head><body>{body}</body>')})
