@@ -46,6 +46,8 @@ class InstalledProgram {
 
   // Asks the program, and remembers its answer for some seconds, so that an upgrade needs no restart.
   // kNotFound: it is not installed. No error is kInvalidArgument.
+  // With `stops` set, it gives the last answer, or asks for at most a second; kUnavailable then means
+  // that the program is slow.
   StatusOr<ProgramRelease> Release(const std::atomic<bool>& stops) const;
 
  private:
