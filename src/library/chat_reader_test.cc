@@ -40,7 +40,7 @@ class Chat : public testing::TestWithParam<int> {
     files_[name] = std::make_shared<LibraryFile>(file);
   }
 
-  LibraryChoice Choice(const std::vector<std::string>& questions, std::string_view path = "") {
+  LibraryView View() {
     LibraryView view = {.phase = LibraryView::Phase::kOpen, .index = index_};
     Documents documents;
     for (const auto& [name, file] : files_) {
@@ -49,7 +49,11 @@ class Chat : public testing::TestWithParam<int> {
     }
     const std::atomic<bool> stops = false;
     EXPECT_TRUE(index_->Update(documents, stops).ok());
-    return view.Choose(path, questions);
+    return view;
+  }
+
+  LibraryChoice Choice(const std::vector<std::string>& questions, std::string_view path = "") {
+    return View().Choose(path, questions);
   }
 
   std::string Chosen(const std::vector<std::string>& questions) {
@@ -159,6 +163,12 @@ TEST_P(Chat, NoOtherFileAnswersForASkippedOrUnreadOne) {
               HasSubstr("vacation.pptx is skipped, because it has slides"));
   Add("vacation.pdf", "", FileState::kNew);
   EXPECT_EQ(Choice({"Summarize vacation.pdf"}).kind, LibraryChoice::Kind::kPending);
+}
+
+TEST_P(Chat, ASearchWaitsForEveryUnreadFileWithinItsPath) {
+  Add("hr/new.pdf", "", FileState::kNew);
+  EXPECT_EQ(View().Search("", {"sentry"}, "", 10).kind, LibraryChoice::Kind::kPending);
+  EXPECT_THAT(Texts(View().Search("it", {"sentry"}, "", 10).reading.sources), ElementsAre(kSentry));
 }
 
 TEST_P(Chat, AChangedFileHoldsUpAQuestionThatOnlyQuotesIt) {

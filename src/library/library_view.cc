@@ -92,6 +92,11 @@ LibraryChoice LibraryView::Choose(std::string_view path,
 LibraryChoice LibraryView::Search(std::string_view path, const std::set<std::string>& words,
                                   std::string_view after, size_t max_count) const {
   if (std::optional<LibraryChoice> refusal = RefusalOfPath(*this, path)) return *std::move(refusal);
+  // The list is complete, or it does not come.
+  for (const std::shared_ptr<const LibraryFile>& one : Within(path)) {
+    if (!one->answers() && one->state != FileState::kSkipped)
+      return PendingChoice(one->file.name, one);
+  }
   const StatusOr<std::vector<RankedPassage>> passages =
       index->Search(words, PathInIndex(*this, path));
   if (!passages.ok()) return FailedChoice(passages.status());

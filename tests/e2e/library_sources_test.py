@@ -96,6 +96,7 @@ class QuotesTest(SourcesCase):
         prompt = self.shown(server, "Summarize vacation.pptx")
         self.assertIn("The file vacation.pptx is skipped, because", prompt)
         self.assertNotIn("Document:", prompt)
+        self.assertIn("is skipped", self.shown(server, "Vacation?" + "." * 3400, "Summarize vacation.pptx"))
 
     def test_a_stream_fails_over_with_its_quotes_although_the_files_have_changed(self):
         self.put("benefits.md", VACATION)

@@ -121,19 +121,21 @@ void AddQuotes(const ServedModel& model, const PromptOptions& options, ChatPromp
     return earlier + CountChatTokens(model.TemplateOf(input), model.text->tokenizer(), one, limited)
                          .value_or(context);
   };
-  uint64_t room = std::max(RoomForAnswer(context, input.answer_tokens), RoomForAnswer(context, {}));
-  const uint64_t asked = input.answer_tokens.value_or(0);
-  if (asked > room && count(*chat) + asked <= context) room = asked;
-  const uint64_t limit = std::min<uint64_t>(context - room, input.max_quoted_tokens);
+  const uint64_t bare = count(*chat);
+  // A limit beyond the room is lowered, or fails the request anyway.
+  const uint64_t asked = input.answer_tokens.value_or(1);
+  const uint64_t needed = bare + asked <= context ? std::max<uint64_t>(asked, 1) : 1;
+  const uint64_t wanted = std::max<uint64_t>(
+      {needed, RoomForAnswer(context, input.answer_tokens), RoomForAnswer(context, {})});
 
   input.sources = GivenSources(reading, {});
   for (const QuoteCut& cut : CutsOf(reading.turns.size())) {
+    // Without its note, a question about a skipped file would be answered from another one.
+    const uint64_t room = cut.has_sentences ? wanted : needed;
+    const uint64_t limit = std::min<uint64_t>(context - room, input.max_quoted_tokens);
+    if (bare > limit) continue;
     const QuotedChat quoted(model, *input.quotes, *chat, cut);
-    if (count(quoted.chat()) > limit) {
-      // A chat that is too long by itself is not rendered for every cut.
-      if (cut.first_turn == 0 && count(*chat) > limit) return;
-      continue;
-    }
+    if (count(quoted.chat()) > limit) continue;
     input.sources = GivenSources(reading, quoted.texts());
     *chat = quoted.chat();
     return;
