@@ -407,10 +407,6 @@ class ClusterDrainCommand : public ClusterCommand {
       if (!report.move_problem.empty()) line += "; waiting for " + report.move_problem;
       if (turn % kPollsPerLine == 0 && line != std::exchange(shown, line)) LogLine(line);
     }
-    if (report.stranded_responses > 0) {
-      return Internal("no other node has taken {} of {}; keep its folder for `kvasir import`",
-                      Counted(report.stranded_responses, "stored response"), node.address);
-    }
     if (report.stranded_blocks > 0) {
       PrintOut("The other nodes have no room for the {} used least recently.\n",
                Counted(report.stranded_blocks, "block"));

@@ -72,7 +72,6 @@ NodeReport ToReport(const wire::NumbersReply& reply) {
   report.settled_epoch = reply.settled_epoch();
   report.lacking_blocks = reply.lacking_blocks();
   report.stranded_blocks = reply.stranded_blocks();
-  report.stranded_responses = reply.stranded_responses();
   report.unvisited_blocks = reply.unvisited_blocks();
   report.moved_bytes = reply.moved_bytes();
   report.move_problem = reply.move_problem();

@@ -39,7 +39,6 @@ struct NodeReport {
   uint64_t settled_epoch = 0;  // This and the rest are as in MoverNumbers.
   uint64_t lacking_blocks = 0;
   uint64_t stranded_blocks = 0;
-  uint64_t stranded_responses = 0;  // Only a node of 0.13.0 has any.
   uint64_t unvisited_blocks = 0;
   uint64_t moved_bytes = 0;
   std::string move_problem = {};

@@ -41,10 +41,7 @@ bool IsOfAnthropicClient(const HttpRequest& request) {
 }
 
 void TellRouterFeatures(const HttpRequest& request, bool has_prompts, HttpHeaders* reply) {
-  if (request.headers.Find(kRouterField) == nullptr) return;
-  reply->Add(kKeyGroupField, "1");
-  reply->Add(kAdminsField, "1");
-  if (has_prompts) reply->Add(kPromptsField, "1");
+  if (has_prompts && request.headers.Find(kRouterField) != nullptr) reply->Add(kPromptsField, "1");
 }
 
 const Json* FindModelEntry(const Json& entries, std::string_view name) {

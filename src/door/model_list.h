@@ -17,7 +17,7 @@ inline constexpr const char* kCardMember = "kvasir_card";
 // Whether the request comes from a client of Anthropic's API, which always names its version.
 bool IsOfAnthropicClient(const HttpRequest& request);
 
-// If a router asks for the list, adds the headers that say what this process can do.
+// If a router asks for the list, adds the header that says that this process has named prompts.
 void TellRouterFeatures(const HttpRequest& request, bool has_prompts, HttpHeaders* reply);
 
 // The entry that `name` means in any of its spellings (wire/profile.h), or nullptr.

@@ -68,8 +68,8 @@ bool HasLeftDisk(const FolderDisk& disk, const MissingFolders& missing) {
   return !AreMounted(disk.mounts) && (disk.id.empty() || IdInFolder(disk.path) != disk.id);
 }
 
-// Release 0.13.0 takes every word of the record for a mount point. So the id and the roots are in a
-// second file, which counts only while the first one exists.
+// The id and the mounts are in a second file, which counts only while the first one exists. Without an
+// id, the first one has the mount points. Processes of 0.14.0 may share both files.
 FolderDisk ReadRecord(const std::string& folder) {
   FolderDisk disk = {folder, FolderDisk::kUnknownDevice};
   const std::string record = RecordOfMounts(folder);
@@ -93,12 +93,16 @@ void WriteRecord(const FolderDisk& disk) {
   std::string points;
   std::string with_id = disk.id + "\n";
   for (const Mount& mount : disk.mounts) {
-    points += mount.point + "\n";
-    if (!disk.id.empty()) with_id += fmt::format("{} {}\n", mount.point, mount.root);
+    if (disk.id.empty()) {
+      points += mount.point + "\n";
+    } else {
+      with_id += fmt::format("{} {}\n", mount.point, mount.root);
+    }
   }
   EnsurePrivateFolder(FolderDisk::Of(InStateFolder(kept_files::kMountsFolder)));
-  WriteWholeFile(record + kept_files::kIdRecordEnd, with_id, 0600).IgnoreError();
-  WriteWholeFile(record, points, 0600).IgnoreError();
+  // An empty file also fits on a full disk, where it must not replace the only mount points.
+  if (WriteWholeFile(record + kept_files::kIdRecordEnd, with_id, 0600).ok())
+    WriteWholeFile(record, points, 0600).IgnoreError();
 }
 
 bool AnswersProbe(const std::string& path) {

@@ -8,7 +8,6 @@
 #include <filesystem>
 #include <fstream>
 #include <string>
-#include <vector>
 
 namespace kvasir {
 namespace {
@@ -25,7 +24,7 @@ class FolderDiskTest : public testing::Test {
     std::filesystem::remove_all(state_);
   }
 
-  // The record that release 0.13.0 reads.
+  // The record's first file.
   std::string Record() const {
     const std::filesystem::directory_iterator records(state_ + "/kvasir/mounts");
     return std::filesystem::path(records->path()).replace_extension();
@@ -99,14 +98,19 @@ TEST_F(FolderDiskTest, ANewOrDeletedFolderGetsTheRecordedId) {
   }
 }
 
-TEST_F(FolderDiskTest, TheFormerRecordHasOnlyMountPointsAndCountsUntilThereIsAnId) {
-  const FolderDisk disk = FolderDisk::AtStart(top_);
-  std::vector<Mount> recorded;
-  std::ifstream words(Record());
-  for (Mount mount; words >> mount.point;) recorded.push_back(mount);
-  EXPECT_EQ(recorded.size(), disk.mounts.size());
-  EXPECT_TRUE(AreMounted(recorded));
+TEST_F(FolderDiskTest, ARecordThatCannotGetItsIdKeepsItsMountPoints) {
+  FolderDisk::AtStart(top_);
+  std::filesystem::remove(Record() + ".id");
+  std::filesystem::create_directories(Record() + ".id/in the way");
+  std::ofstream(Record()) << "/proc\n";
+  FolderDisk::AtStart(top_);
+  std::string point;
+  std::ifstream(Record()) >> point;
+  EXPECT_EQ(point, "/proc");
+}
 
+TEST_F(FolderDiskTest, ARecordWithOnlyMountPointsCountsUntilThereIsAnId) {
+  FolderDisk::AtStart(top_);
   std::filesystem::remove(Record() + ".id");
   std::filesystem::remove(top_ + "/folder-id");
   std::ofstream(Record()) << "/gone\n";

@@ -40,7 +40,7 @@ class EventStream {
     SendUncounted(name, json);
     ++sent_;
   }
-  // For an event that earlier releases lack. Bookmarks have counts, which must agree between releases.
+  // For an event that bookmarks do not count. Their counts must agree with those of the last release.
   void SendUncounted(std::string_view name, std::string_view json) {
     std::string event = framing_.frame(name, json);
     bytes_ = bytes_.empty() ? std::move(event) : std::move(bytes_) + event;

@@ -75,21 +75,18 @@ void LogUnimportedFolders(const FolderDisk& own) {
   calls.Wait();
 }
 
-StatusOr<bool> CheckNodeFolders(const std::string& disk, uint16_t port) {
+Status CheckNodeFolders(const std::string& disk, uint16_t port) {
   std::vector<std::string> folders;
   if (!disk.empty()) folders.push_back(disk);
   for (const std::filesystem::path& folder : EntriesOfStateFolder(kept_files::kNodeFolders)) {
     if (folder.filename().string().starts_with(fmt::format("{}-", port))) folders.push_back(folder);
   }
-  bool has_texts = false;
   for (const std::string& folder : folders) {
     const std::unique_ptr<ImportSource> source = OpenFolderSource(folder);
     KV_ASSIGN_OR_RETURN(const bool awaits_import, AwaitsImport(*source, UnixTimeUs()));
     if (awaits_import) return NeedsImport("this node's folder " + folder, folder);
-    KV_ASSIGN_OR_RETURN(const std::vector<ListedRecord> records, source->ListNames());
-    has_texts |= std::ranges::any_of(records, &ListedRecord::is_text);
   }
-  return has_texts;
+  return OkStatus();
 }
 
 }  // namespace kvasir

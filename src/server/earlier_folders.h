@@ -30,8 +30,8 @@ std::optional<EarlierFolder> CacheFolderWithResponses();
 void LogUnimportedFolders(const FolderDisk& own);
 
 // Refuses to run a node beside responses that await their import: in its --disk, which may be empty, or
-// in a state folder of its port. True if those folders still have texts.
-StatusOr<bool> CheckNodeFolders(const std::string& disk, uint16_t port);
+// in a state folder of its port.
+Status CheckNodeFolders(const std::string& disk, uint16_t port);
 
 }  // namespace kvasir
 

@@ -161,7 +161,7 @@ StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseKeeper(const ResponsePlace& 
                                                            const StoreMembers& remote) {
   RecordChain::Options chain = {.database = nullptr, .has_store_key = flags.key.has_value()};
   if (!remote.name.empty()) {
-    const auto unimported = std::make_shared<UnimportedTexts>(remote, flags.key);
+    const auto unimported = std::make_shared<UnimportedTexts>(remote);
     KV_RETURN_IF_ERROR(unimported->CheckAtStart());
     chain.find_unimported = std::bind_front(&UnimportedTexts::Find, unimported);
   }

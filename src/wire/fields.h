@@ -23,8 +23,10 @@ inline constexpr const char* kParentField = "X-Kvasir-Parent";
 // The request has already waited for its model in the parent's queue. So it may use the room that the
 // child reserves for the next turns of ongoing chats.
 inline constexpr const char* kQueuedField = "X-Kvasir-Queued";
-// From a parent: the API key that it has checked (checked_key.h). From a router: the word "router".
+// From a parent: the API key that it has checked (checked_key.h).
 inline constexpr const char* kKeyField = "X-Kvasir-Key";
+// The client's group of keys (RouterClient::key_group).
+inline constexpr const char* kKeyGroupField = "X-Kvasir-Group";
 // The request is a client's retry, and continues the answer that this client has abandoned. The value
 // is that answer's age in microseconds.
 inline constexpr const char* kRetryField = "X-Kvasir-Retry";
@@ -51,15 +53,9 @@ inline constexpr const char* kAllClientsField = "X-Kvasir-All-Clients";
 inline constexpr const char* kPromptsField = "X-Kvasir-Prompts";
 // Lets a router notice that a server has restarted with other models or keys (setup_tag.h).
 inline constexpr const char* kSetupField = "X-Kvasir-Setup";
-// In a request, the client's group of keys (RouterClient::key_group). With a list of models, it says
-// that the sender supports groups.
-inline constexpr const char* kKeyGroupField = "X-Kvasir-Group";
 
 // In replies.
 
-// With a list of models: the sender supports an admin's requests, namely the member "key" in a request
-// to clear the cache, and kAllClientsField.
-inline constexpr const char* kAdminsField = "X-Kvasir-Admins";
 // For an API key with id=: a short hash of that id, under which the chat page saves the user's chats.
 inline constexpr const char* kChatsField = "X-Kvasir-Chats";
 // Confirms that the reply comes in frames. The value is a digest that is equal on servers that would

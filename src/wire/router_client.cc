@@ -26,10 +26,7 @@ RouterClient RouterClientOf(const HttpRequest& request) {
 }
 
 void AddRouterKeyGroup(const std::string& key_group, HttpHeaders* headers) {
-  if (key_group.empty()) return;
-  headers->Add(kKeyGroupField, key_group);
-  // A server of 0.13.0 ignores a group without this header. A parent with keys has added its own.
-  if (headers->Find(kKeyField) == nullptr) headers->Add(kKeyField, "router");
+  if (!key_group.empty()) headers->Add(kKeyGroupField, key_group);
 }
 
 bool IsKeyName(std::string_view name) {

@@ -31,7 +31,7 @@ bool IsKeyName(std::string_view name);
 
 // Returns the value of kClientField for the client with this key and name.
 std::string FormatRouterClient(std::string_view key, std::string_view name);
-// Adds the headers that name a client's group, unless `key_group` is empty.
+// Adds the header that names a client's group, unless `key_group` is empty.
 void AddRouterKeyGroup(const std::string& key_group, HttpHeaders* headers);
 
 // Reads the client from the request's headers. An invalid name or group stays empty. Without a valid

@@ -162,7 +162,7 @@ StatusOr<NodeServer::Options> NodeOptions(const NodeConfig& config) {
       return Internal("--disk {}", place.advice());
     directory = disk.directory;
   }
-  KV_ASSIGN_OR_RETURN(options.has_old_responses, CheckNodeFolders(directory, options.listen.port));
+  KV_RETURN_IF_ERROR(CheckNodeFolders(directory, options.listen.port));
   KV_ASSIGN_OR_RETURN(options.door, config.login.Door());
   options.door.max_connections = config.max_connections;
   return options;

@@ -4,27 +4,27 @@
 #include <memory>
 
 #include "store/import/import_source.h"
-#include "store/node/record_replies.h"
+#include "store/node/node_protocol.h"
 
 namespace kvasir {
 
 Status NeedsImport(const std::string& source, const std::string& argument) {
   return InvalidArgument(
       "{} has stored responses or erasures that were not imported, and it now keeps only KV. Stop "
-      "the servers of 0.13.0 that write to it, and run `kvasir import {}` with a server's "
+      "the processes of 0.13.0 that write to it, and run `kvasir import {}` with a server's "
       "options. Import every node of a fleet, and every server's folder; the changelog has the "
       "steps",
       source, argument);
 }
 
 Status UnimportedTexts::CheckAtStart() {
-  for (const UnconfirmedDrop& store : Find({}, 0)) {
+  for (const UnconfirmedDrop& store : Find()) {
     if (!store.will_retry) return InvalidArgument("--kv-remote: {}", store.reason);
   }
   return OkStatus();
 }
 
-std::vector<UnconfirmedDrop> UnimportedTexts::Find(const RecordRequest& lookup, TimeUs cleared_at) {
+std::vector<UnconfirmedDrop> UnimportedTexts::Find() {
   std::map<std::string, std::shared_ptr<RespPeer>> unchecked;  // By address.
   for (const StoreMap::Node& node : members_.map().nodes) {
     if (checked_.contains(node.address)) continue;
@@ -35,7 +35,7 @@ std::vector<UnconfirmedDrop> UnimportedTexts::Find(const RecordRequest& lookup, 
   // All at once, because each store that hangs takes seconds.
   std::vector<RespPeer::Call> probes;
   for (const auto& [address, peer] : unchecked)
-    probes.push_back({peer.get(), {peer->is_node() ? "REC.ROOM" : "GET", "kvasir:probe"}});
+    probes.push_back({peer.get(), {peer->is_node() ? kOnlyKvCommand : "GET", "kvasir:probe"}});
   RespPeer::Run(probes);
 
   std::vector<UnconfirmedDrop> stores;
@@ -50,27 +50,16 @@ std::vector<UnconfirmedDrop> UnimportedTexts::Find(const RecordRequest& lookup, 
       continue;
     }
     const StatusOr<bool> has_texts =
-        probe.peer->is_node() ? NodeHasText(*probe.peer, lookup, cleared_at)
+        probe.peer->is_node() ? probe.reply.number != kOnlyKvReply
                               : AwaitsImport(*OpenRedisSource(unchecked[address]), UnixTimeUs());
     if (has_texts.value_or(false)) {
       const Status refusal = NeedsImport(address, probe.peer->is_node() ? "ITS_FOLDER" : address);
       stores.push_back({address, std::string(MessageOf(refusal)), /*will_retry=*/false});
-    } else if (probe.peer->is_node() ? probe.reply.number == kNoRoomForRecords : has_texts.ok()) {
+    } else if (has_texts.ok()) {
       checked_.insert(address);
     }
   }
   return stores;
-}
-
-bool UnimportedTexts::NodeHasText(RespPeer& node, const RecordRequest& lookup,
-                                  TimeUs cleared_at) const {
-  for (const std::string& name : codec_.TextNames(codec_.ClientOf(lookup), lookup.ids)) {
-    const std::optional<Record> text =
-        Record::Decode(node.Ask({"REC.TEXT", name}).value_or(RespReply()).text);
-    if (text.has_value() && text->stamp > cleared_at && text->expires_at > UnixTimeUs())
-      return true;
-  }
-  return false;
 }
 
 }  // namespace kvasir

@@ -211,9 +211,6 @@ class NodeBlocks {
   void set_epoch(uint64_t epoch) { epoch_ = epoch; }
   const NodeStanding& standing() const { return standing_; }
   void set_standing(const NodeStanding& standing) { standing_ = standing; }
-  // Whether its folder still has the stored responses of an earlier release.
-  bool has_old_responses() const { return has_old_responses_; }
-  void set_has_old_responses(bool has_any) { has_old_responses_ = has_any; }
   // Whether a client has loaded a block within the last second.
   bool serves(TimeUs now) const { return now < serves_until_; }
   TimeUs started_at() const { return started_at_; }  // Unix time.
@@ -282,7 +279,6 @@ class NodeBlocks {
   const TimeUs started_at_;
   Tombstones tombstones_;
   NodeStanding standing_ = {.withholds_before = in_cluster_ ? started_at_ : 0};
-  bool has_old_responses_ = false;
   uint64_t epoch_ = 0;
   TimeUs serves_until_ = 0;
 };

@@ -5,8 +5,8 @@
 #include <cstring>
 
 #include "base/strings.h"
+#include "store/node/drain_notes.h"
 #include "store/node/node_listing.h"
-#include "store/node/record_replies.h"
 #include "store/records/record.h"
 
 namespace kvasir {
@@ -93,7 +93,7 @@ std::optional<NodeReply> NodeCommands::AnswerServer(std::string_view name, const
   if (name == "KV.GET") return Get(words);
   if (name == "KV.DROP") return Drop(words);
   if (name == "KV.HAS" && arguments.count() == 1) return AnswerForKeys(name, words);
-  if (name.starts_with("REC.")) return NodeReply{ReplyAboutRecords(blocks_, name, words.back())};
+  if (name == kOnlyKvCommand) return NodeReply{fmt::format(":{}\r\n", kOnlyKvReply)};
   if (name == "KV.HELLO") {
     return NodeReply{arguments.Take() == kNodeProtocolVersion
                          ? kRespOk
@@ -189,6 +189,16 @@ std::optional<NodeReply> NodeCommands::AnswerNode(std::string_view name, const W
     texts.insert(texts.begin(), {start, std::to_string(cursor)});
     return NodeReply{EncodeRespCommand(texts)};
   }
+  if (name == kEpochsCommand) {
+    const NodeStanding& standing = blocks_.standing();
+    return NodeReply{EncodeRespCommand(
+        {"0", std::to_string(standing.epoch), std::to_string(standing.last_current_epoch)})};
+  }
+  if (name == kDrainNoteCommand) {
+    const std::optional<Tombstone> note = TombstoneOfDrainNote(arguments.Take());
+    if (!note.has_value()) return std::nullopt;
+    return NodeReply{blocks_.Bury(*note) ? ":0\r\n" : kRespDiskFails};
+  }
   if (name != "KV.STOCK") return std::nullopt;
   const std::optional<uint64_t> epoch = ParseNumber<uint64_t>(arguments.Take());
   const std::optional<std::vector<BlockHash>> names = TakeNames(arguments);
@@ -260,7 +270,6 @@ NodeCommands::Value NodeCommands::BeginValue(std::string_view name, const RespCo
   const size_t count = NodeArguments(command.words).count();
   if ((name == "KV.SET" && count == 3) || ((name == "KV.PUT" || name == "SET") && count == 1))
     return BeginBlock(name, command);
-  if (name.starts_with("REC.")) return DiscardedValue(ReplyAboutRecords(blocks_, name, ""));
   // With PING and a value, a client tries the path of its blocks.
   return DiscardedValue(name == "PING" ? "+PONG\r\n" : UnknownCommand(name));
 }

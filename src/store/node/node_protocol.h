@@ -23,6 +23,8 @@
 //                                 Nil: the search goes on; ask again with the same number.
 //   KV.MISSED count               So many blocks were meant for this node and were not stored.
 //   KV.RDMA address               The node's own address. Blocks then travel over RDMA (store/redis/rdma.h).
+//   kOnlyKvCommand word           kOnlyKvReply, which says that the node has no stored responses
+//                                 to import (store/import/unimported_texts.h).
 //
 // The nodes of a cluster also know these (docs/dev/REPAIR.md). A *tombstone* records an erasure,
 // and the *epoch* is the version of the cluster's map, which is its list of nodes.
@@ -36,10 +38,10 @@
 //   KV.STOCK epoch names...       Which of the blocks are held, and the free space
 //                                 (NodeBlocks::Stock). No block counts as used. TRYAGAIN: the node
 //                                 follows another map, or its disk is busy.
-//   REC.TOMBSTONES cursor         [cursor, epoch, last_current_epoch, ...]: the node's epoch, and
-//                                 the one up to which it has all tombstones.
-//   REC.MERGE note                Notes that a node has handed its data over and left
-//                                 (store/node/record_replies.h).
+//   kEpochsCommand 0              [0, epoch, last_current_epoch]: the node's epoch, and the one up
+//                                 to which it has all tombstones.
+//   kDrainNoteCommand note        0. Notes that a node has handed its data over and left
+//                                 (store/node/drain_notes.h).
 //
 // Gateways, which store the values of Redis clients on nodes, also use KV.HAS, KV.PUT and a further
 // argument of KV.GET (docs/dev/WIRE.md).
@@ -62,6 +64,12 @@ namespace kvasir {
 
 inline constexpr uint16_t kNodePort = 7400;
 inline constexpr std::string_view kNodeProtocolVersion = "4";
+
+// Processes of 0.14.0 send and expect these words, so they cannot be renamed on the wire.
+inline constexpr const char* kEpochsCommand = "REC.TOMBSTONES";
+inline constexpr const char* kDrainNoteCommand = "REC.MERGE";
+inline constexpr const char* kOnlyKvCommand = "REC.ROOM";
+inline constexpr int64_t kOnlyKvReply = -1;
 
 // The longest block with its header. It fits a gateway's value of 512 MiB, which is the limit of
 // Redis. The KV blocks of the largest models have 10 MiB.

@@ -41,7 +41,6 @@ NodeServer::NodeServer(const Options& options, Listener listener, BlockMemory me
       blocks_(NodeTable(std::move(memory), options.evict_by_uses), std::move(disk),
               options.in_cluster, kNodeDiskPatienceUs) {
   KV_CHECK(wake_.get() >= 0);
-  blocks_.set_has_old_responses(options.has_old_responses);
   Publish();
   thread_ = std::thread([this] { Run(); });
 }

@@ -35,8 +35,7 @@ class NodeServer final : public NodeStorage {
     uint64_t memory_bytes = 0;
     bool evict_by_uses = false;  // From memory; else by time.
     NodeDoor door;
-    bool has_old_responses = false;  // This and the next are as in NodeBlocks.
-    bool in_cluster = false;
+    bool in_cluster = false;  // As in NodeBlocks.
     std::function<void(const std::string& line)> log = nullptr;
   };
 

@@ -48,7 +48,7 @@ RecordResult RecordChain::Get(RecordRequest request, TimeUs now) const {
     std::erase_if(request.ids, is_known);
   }
   if (!request.ids.empty() && options_.find_unimported)
-    result.AddFailures(options_.find_unimported(request, result.cleared_at));
+    result.AddFailures(options_.find_unimported());
   return result;
 }
 

@@ -26,10 +26,9 @@ class RecordChain final : public RecordKeeper {
   struct Options {
     std::unique_ptr<RecordKeeper> database;
     bool has_store_key = false;
-    // Returns a failure for each remote store that may have one of the request's ids, stored after
-    // `cleared_at` (UnimportedTexts::Find). It is nullptr if the server has no remote store.
-    std::function<std::vector<UnconfirmedDrop>(const RecordRequest&, TimeUs cleared_at)>
-        find_unimported = nullptr;
+    // Returns a failure for each remote store that may have responses (UnimportedTexts::Find). It is
+    // nullptr if the server has no remote store.
+    std::function<std::vector<UnconfirmedDrop>()> find_unimported = nullptr;
   };
 
   explicit RecordChain(Options options) : options_(std::move(options)) {}

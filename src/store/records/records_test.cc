@@ -309,17 +309,14 @@ TEST(RecordStore, WithoutAWritablePlaceItStoresNothingAndSaysWhy) {
 
 TEST(RecordChain, OnlyAnUnknownIdIsSoughtAmongTheUnimportedTexts) {
   using enum RecordRequest::Kind;
-  std::vector<std::string> sought;
-  RecordChain chain({.database = std::make_unique<RecordStore>(RecordStore::Options()),
-                     .find_unimported = [&sought](const RecordRequest& lookup, TimeUs) {
-                       sought = lookup.ids;
-                       return std::vector<UnconfirmedDrop>{{"node", "import it", false}};
-                     }});
+  RecordChain chain(
+      {.database = std::make_unique<RecordStore>(RecordStore::Options()), .find_unimported = [] {
+         return std::vector<UnconfirmedDrop>{{"node", "import it", false}};
+       }});
   chain.Run({kPut, "key", "client", "salt", {"known"}, "text"}, 1);
   chain.Run({kDelete, "key", "client", "salt", {"deleted"}}, 2);
   EXPECT_TRUE(chain.Run({kGet, "key", "client", "salt", {"known", "deleted"}}, 3).failures.empty());
   EXPECT_EQ(chain.Run({kGet, "key", "client", "salt", {"known", "other"}}, 3).failures.size(), 1U);
-  EXPECT_EQ(sought, std::vector<std::string>{"other"});
 }
 
 class RecordStoreTest : public testing::Test {

@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "base/strings.h"
-#include "store/node/record_replies.h"
+#include "store/node/drain_notes.h"
 
 namespace kvasir {
 namespace {
@@ -106,10 +106,9 @@ void Mover::PublishStanding() {
   numbers_.last_current_epoch = standing.last_current_epoch;
 }
 
-bool Mover::FetchEpochsOf(Peer& peer, uint64_t* last_current_epoch) const {
-  const StatusOr<RespReply> reply = peer.link->Ask({"REC.TOMBSTONES", peer.epochs_cursor});
+bool Mover::FetchEpochsOf(const Peer& peer, uint64_t* last_current_epoch) const {
+  const StatusOr<RespReply> reply = peer.link->Ask({kEpochsCommand, "0"});
   if (!reply.ok() || reply->elements.size() < 3) return false;
-  peer.epochs_cursor = reply->elements[0].text;
   *last_current_epoch = ParseNumber<uint64_t>(reply->elements[2].text).value_or(0);
   return ParseNumber<uint64_t>(reply->elements[1].text).value_or(0) >= map_.epoch;
 }
@@ -171,7 +170,8 @@ void Mover::HandOverTombstones(Pass& pass) {
 void Mover::TellOfDrain(Pass& pass) const {
   const std::string note = NoteOfDrain(options_.address, map_.epoch);
   for (size_t node = 0; node < map_.nodes.size(); ++node) {
-    if (RespPeer* const peer = pass.nodes[node].peer) peer->Ask({"REC.MERGE", note}).IgnoreError();
+    if (RespPeer* const peer = pass.nodes[node].peer)
+      peer->Ask({kDrainNoteCommand, note}).IgnoreError();
   }
 }
 

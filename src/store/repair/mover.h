@@ -78,13 +78,11 @@ class Mover {
     static constexpr const char* kNothingFetched = "0";
 
     std::unique_ptr<RespPeer> link;
-    // These three come from the peer's last replies, and go back in the next commands
-    // (node_protocol.h). For KV.TOMBSTONES, `start` identifies the peer's process, and `cursor`
-    // says how far that process's tombstones were fetched.
+    // These two come from the peer's last reply to KV.TOMBSTONES, and go back in the next command
+    // (node_protocol.h). `start` identifies the peer's process, and `cursor` says how far that
+    // process's tombstones were fetched.
     std::string start = kNothingFetched;
     std::string cursor = kNothingFetched;
-    // For REC.TOMBSTONES. Despite that name, the mover reads only the peer's epochs from its reply.
-    std::string epochs_cursor = kNothingFetched;
     std::string problem = {};  // Why the last fetch has failed; empty if it has not.
   };
 
@@ -93,7 +91,7 @@ class Mover {
   bool FetchTombstones();
   bool FetchTombstonesOf(Peer& peer);  // True if this node now has all of them.
   // True if the peer has answered, and follows this map or a later one.
-  bool FetchEpochsOf(Peer& peer, uint64_t* last_current_epoch) const;
+  bool FetchEpochsOf(const Peer& peer, uint64_t* last_current_epoch) const;
   void Bury(std::span<const Tombstone> tombstones);  // Adds them, and erases the blocks they cover.
   // Retries what the disk has refused. True if it now has all fetched tombstones.
   bool SaveTombstones();
