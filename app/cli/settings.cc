@@ -10,6 +10,7 @@
 #include "io/log.h"
 #include "io/mapped_parts.h"
 #include "io/text_file.h"
+#include "io/text_lines.h"
 
 namespace kvasir {
 namespace {

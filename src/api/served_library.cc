@@ -13,10 +13,10 @@ namespace {
 constexpr uint32_t kMaxPartTokens = 8000;
 
 Library::Options LibraryOptionsOf(const NamedPrompt& prompt, const ServedModel& model,
-                                  PromptFolder folder) {
+                                  TextCache kept) {
   return {.folder = prompt.folder,
           .excluded_paths = prompt.excluded_paths,
-          .converted = std::move(folder),
+          .converted = std::move(kept),
           .max_part_tokens = std::min(kMaxPartTokens, model.context_tokens / 2),
           .count_tokens = std::bind_front(CountTextTokens, std::cref(model.text->tokenizer())),
           .edition = model.fingerprint,
@@ -27,9 +27,8 @@ Library::Options LibraryOptionsOf(const NamedPrompt& prompt, const ServedModel& 
 
 }  // namespace
 
-ServedLibrary::ServedLibrary(const NamedPrompt& prompt, const ServedModel& model,
-                             PromptFolder folder)
-    : library_(std::make_shared<Library>(LibraryOptionsOf(prompt, model, std::move(folder)))),
+ServedLibrary::ServedLibrary(const NamedPrompt& prompt, const ServedModel& model, TextCache kept)
+    : library_(std::make_shared<Library>(LibraryOptionsOf(prompt, model, std::move(kept)))),
       turns_([library = library_] { return library->Turn(); }) {}
 
 ServedLibrary::~ServedLibrary() {

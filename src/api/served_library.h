@@ -17,6 +17,7 @@
 #include "door/named_prompts.h"
 #include "io/job_thread.h"
 #include "library/library.h"
+#include "library/text_cache.h"
 
 namespace kvasir {
 
@@ -26,7 +27,7 @@ class ServedLibrary {
   using States = std::map<std::string, PromptStatus::State>;
 
   // REQUIRES: `model` is a decoder, whose tokenizer lives until Stop.
-  ServedLibrary(const NamedPrompt& prompt, const ServedModel& model, PromptFolder folder);
+  ServedLibrary(const NamedPrompt& prompt, const ServedModel& model, TextCache kept);
   // Gives the library a few seconds to save its index.
   ~ServedLibrary();
 

@@ -18,6 +18,7 @@
 #include "io/charset.h"
 #include "io/log.h"
 #include "io/text_file.h"
+#include "io/text_lines.h"
 #include "route/prompt.h"
 
 namespace kvasir {

@@ -17,7 +17,7 @@
 #include "io/file_lock.h"
 #include "io/log.h"
 #include "io/terminal.h"
-#include "io/text_file.h"
+#include "io/text_lines.h"
 #include "io/whole_file.h"
 #include "wire/body_fields.h"
 

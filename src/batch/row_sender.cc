@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "base/json_shape.h"
-#include "io/text_file.h"
+#include "io/text_lines.h"
 #include "protocol/error.h"
 #include "wire/frames.h"
 

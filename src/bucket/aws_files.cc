@@ -11,6 +11,7 @@
 #include "io/charset.h"
 #include "io/home_path.h"
 #include "io/text_file.h"
+#include "io/text_lines.h"
 
 namespace kvasir {
 namespace {

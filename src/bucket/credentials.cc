@@ -25,6 +25,7 @@
 #include "io/home_path.h"
 #include "io/spawn.h"
 #include "io/text_file.h"
+#include "io/text_lines.h"
 
 namespace kvasir {
 namespace {

@@ -13,6 +13,7 @@
 #include "io/log.h"
 #include "io/secret_text.h"
 #include "io/text_file.h"
+#include "io/text_lines.h"
 #include "wire/router_client.h"
 
 namespace kvasir {

@@ -13,6 +13,7 @@
 #include "base/strings.h"
 #include "hub/model_outline.h"
 #include "io/text_file.h"
+#include "io/text_lines.h"
 #include "io/whole_file.h"
 #include "model/config/encoders.h"
 

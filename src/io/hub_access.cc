@@ -6,6 +6,7 @@
 #include "base/strings.h"
 #include "io/home_path.h"
 #include "io/text_file.h"
+#include "io/text_lines.h"
 
 namespace kvasir {
 namespace {

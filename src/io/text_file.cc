@@ -5,7 +5,6 @@
 #define ZLIB_CONST
 #include <zlib.h>
 
-#include <algorithm>
 #include <array>
 #include <cerrno>
 #include <cstdio>
@@ -15,6 +14,7 @@
 
 #include "io/charset.h"
 #include "io/text_encoding.h"
+#include "io/text_lines.h"
 
 namespace kvasir {
 namespace {
@@ -195,38 +195,7 @@ bool NeedsWholeDecoding(std::string_view start) {
   return start.starts_with(kGzipMagic) || WideEncodingOf(start) != nullptr;
 }
 
-std::string_view WithoutBlanks(std::string_view line) {
-  // Three no-break spaces; en, em, thin and ideographic space; zero-width space and word joiner.
-  constexpr std::string_view kBlanks[] = {" ",      "\t",     "\f",     "\u00A0", "\u2007",
-                                          "\u202F", "\u2002", "\u2003", "\u2009", "\u3000",
-                                          "\u200B", "\u2060", kUtf8Mark};
-  for (size_t before = 0; before != line.size();) {
-    before = line.size();
-    for (const std::string_view blank : kBlanks) {
-      if (line.starts_with(blank)) line.remove_prefix(blank.size());
-      if (line.ends_with(blank)) line.remove_suffix(blank.size());
-    }
-  }
-  return line;
-}
-
-std::vector<std::string_view> TrimmedLines(std::string_view text) {
-  std::vector<std::string_view> lines;
-  while (!text.empty()) {
-    const std::string_view line = text.substr(0, text.find('\n'));
-    text.remove_prefix(std::min(line.size() + 1, text.size()));
-    lines.push_back(WithoutBlanks(line));
-  }
-  return lines;
-}
-
 std::string InputName(const std::string& path) { return path == "-" ? "standard input" : path; }
-
-std::string_view WithoutComment(std::string_view line) {
-  if (line.starts_with('#')) return {};
-  line = line.substr(0, std::min(line.find(" #"), line.find("\t#")));
-  return line.substr(0, line.find_last_not_of(" \t") + 1);
-}
 
 StatusOr<std::vector<std::string>> ReadLines(const std::string& path) {
   KV_ASSIGN_OR_RETURN(const std::string text, ReadCommentedText(path));

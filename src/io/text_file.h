@@ -58,15 +58,6 @@ StatusOr<std::string> DecodeCommentedText(std::string bytes, size_t max_bytes = 
 // cut into lines before it is decoded.
 bool NeedsWholeDecoding(std::string_view start);
 
-// `line` without the blanks around it, also the invisible ones that come with text from web pages.
-std::string_view WithoutBlanks(std::string_view line);
-
-// The lines of a text with unified line ends, each WithoutBlanks.
-std::vector<std::string_view> TrimmedLines(std::string_view text);
-
-// A trimmed line without its comment. A # begins one at the start of the line or after a blank.
-std::string_view WithoutComment(std::string_view line);
-
 // The lines of a file without blanks and comments. Empty lines are left out, and a comment may
 // have any bytes.
 StatusOr<std::vector<std::string>> ReadLines(const std::string& path);

@@ -116,10 +116,5 @@ TEST(TextFile, AWideCharacterMaySpanTwoPiecesOfALongFile) {
   std::fclose(file);
 }
 
-TEST(TextFile, LinesLoseVisibleAndInvisibleBlanks) {
-  EXPECT_THAT(TrimmedLines(" \u00A0a b\u200B\t\n\n\u00E0"),
-              testing::ElementsAre("a b", "", "\u00E0"));
-}
-
 }  // namespace
 }  // namespace kvasir

@@ -22,7 +22,7 @@ struct Document {
   std::string name;                 // Its path within the folder, from DocumentName.
   std::vector<Part> parts = {};     // Empty: the file is skipped.
   std::string problem = {};         // Why it is skipped.
-  std::string converted_name = {};  // In the PromptFolder; empty if it needs no converter.
+  std::string converted_name = {};  // In the TextCache; empty if it needs no converter.
   std::string text_digest = {};     // Hexadecimal. It covers the text of all parts.
   // These three are as in DocumentText.
   std::vector<uint32_t> page_starts = {};

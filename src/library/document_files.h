@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "base/status.h"
+#include "library/document_name.h"
 #include "library/excluded_paths.h"
 
 namespace kvasir {
@@ -17,7 +18,7 @@ namespace kvasir {
 inline constexpr size_t kMaxDocuments = 10'000;
 
 struct DocumentFile {
-  std::string name;
+  std::string name;  // The DocumentName of its path within the folder.
   std::string path;
   std::string problem = {};  // If it is set, the file must not be read.
   // One of these changes whenever the content does.
@@ -28,11 +29,6 @@ struct DocumentFile {
 
   bool operator==(const DocumentFile&) const = default;
 };
-
-// A path as valid UTF-8 in normal form C, so that clients can write it whichever system has named it.
-std::string DocumentName(std::string_view path);
-// The same without case, for a search.
-std::string FoldedName(std::string_view path);
 
 // Whether a file or folder of this name is left out, with all that it has.
 bool IsHiddenName(std::string_view name);

@@ -19,7 +19,7 @@ Document WithoutParts(const std::string& name, const DocumentText& text) {
 
 }  // namespace
 
-DocumentMaker::DocumentMaker(PromptFolder kept, uint32_t max_part_tokens, SizeOfText count_tokens)
+DocumentMaker::DocumentMaker(TextCache kept, uint32_t max_part_tokens, SizeOfText count_tokens)
     : kept_(std::move(kept)),
       max_part_tokens_(max_part_tokens),
       count_tokens_(std::move(count_tokens)) {}

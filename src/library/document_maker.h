@@ -15,7 +15,7 @@
 #include "library/document_text.h"
 #include "library/known_cuts.h"
 #include "library/parts.h"
-#include "library/prompt_folder.h"
+#include "library/text_cache.h"
 
 namespace kvasir {
 
@@ -29,7 +29,7 @@ struct MadeDocument {
 
 class DocumentMaker {
  public:
-  DocumentMaker(PromptFolder kept, uint32_t max_part_tokens, SizeOfText count_tokens);
+  DocumentMaker(TextCache kept, uint32_t max_part_tokens, SizeOfText count_tokens);
 
   // These two are as in DocumentReader. Convert returns `earlier` if it has made an equal document.
   // `earlier` may be null.
@@ -45,7 +45,7 @@ class DocumentMaker {
   std::vector<Document::Part> Cut(std::string_view text) const KV_EXCLUDES(counting_mutex_);
   uint32_t CountTokens(std::string_view text) const KV_EXCLUDES(counting_mutex_);
 
-  const PromptFolder kept_;
+  const TextCache kept_;
   const DocumentReader reader_{kept_};
   const uint32_t max_part_tokens_;
   mutable Mutex counting_mutex_;

@@ -55,7 +55,7 @@ DocumentText TextFrom(std::string bytes, std::string_view format, std::string wa
 }
 
 // The name says nothing of the programs' releases, so that the text is also found without them.
-std::string KeptName(const PromptFolder& kept, std::string_view format, std::string_view bytes) {
+std::string KeptName(const TextCache& kept, std::string_view format, std::string_view bytes) {
   return kept.NameOfText(fmt::format("markdown of {}", format), bytes);
 }
 
@@ -82,7 +82,7 @@ ConvertedDocument FromKeptForm(std::string_view kept_form) {
 }
 
 // Release 0.14.0 kept only a program's output, under the name of its command.
-std::optional<DocumentText> FindPlainText(const PromptFolder& kept, std::string_view format,
+std::optional<DocumentText> FindPlainText(const TextCache& kept, std::string_view format,
                                           std::string_view bytes) {
   const std::string name = kept.NameOfText(
       format == "pdf"
@@ -107,7 +107,7 @@ struct KeptText {
   std::string edition = {};  // Empty for a text of release 0.14.0, and without any text.
 };
 
-KeptText FindKeptText(const PromptFolder& kept, std::string_view format, std::string_view bytes) {
+KeptText FindKeptText(const TextCache& kept, std::string_view format, std::string_view bytes) {
   const std::string name = KeptName(kept, format, bytes);
   const std::optional<std::string> kept_form = kept.Find(name);
   if (!kept_form.has_value()) {
@@ -132,7 +132,7 @@ Status CheckDocumentKind(std::string_view name) {
       "its kind is unknown; save it as .txt, .md, .pdf, .docx, .odt, .html or .epub");
 }
 
-DocumentReader::DocumentReader(const PromptFolder& kept) : kept_(kept) {
+DocumentReader::DocumentReader(const TextCache& kept) : kept_(kept) {
   WorkFolder::EraseLeftovers();
 }
 

@@ -11,7 +11,7 @@
 
 #include "base/status.h"
 #include "library/convert/converters.h"
-#include "library/prompt_folder.h"
+#include "library/text_cache.h"
 
 namespace kvasir {
 
@@ -26,7 +26,7 @@ struct DocumentText {
   std::vector<uint32_t> page_starts = {};
   std::string warning = {};          // What the text may lack.
   std::string missing_package = {};  // Such as "pandoc". It can be set beside a kept text.
-  std::string kept_name = {};        // The text in the PromptFolder that must not be erased.
+  std::string kept_name = {};        // The text in the TextCache that must not be erased.
   // A later DocumentReader::Convert may give a text, or a better one. Until then, this one serves.
   bool needs_conversion = false;
 };
@@ -35,7 +35,7 @@ class DocumentReader {
  public:
   // Converted texts are kept in `kept`, which must outlive this object.
   // It erases the work folders that killed servers have left.
-  explicit DocumentReader(const PromptFolder& kept);
+  explicit DocumentReader(const TextCache& kept);
 
   // The text of a plain file, or a text that an earlier conversion of these bytes has kept. It waits
   // for the disk, but converts nothing. The status is kNotFound without either, and if the
@@ -48,7 +48,7 @@ class DocumentReader {
                        const std::atomic<bool>& stops) const;
 
  private:
-  const PromptFolder& kept_;
+  const TextCache& kept_;
   const Converters converters_;
 };
 

@@ -47,7 +47,7 @@ class KeptTexts : public testing::Test {
 
   const std::string path_ = std::getenv("PATH");
   const std::filesystem::path work_ = testing::TempDir() + fmt::format("kept-texts-{}", ::getpid());
-  const PromptFolder kept_{work_, "kb", "papers"};
+  const TextCache kept_{{work_, "kb"}, "papers"};
 };
 
 TEST_F(KeptTexts, AnotherReleaseConvertsAgainButAMissingOneLosesNoText) {

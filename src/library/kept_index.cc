@@ -6,18 +6,16 @@
 
 namespace kvasir {
 
-KeptIndex::KeptIndex(PromptFolder folder, const std::string& edition)
-    : folder_(std::move(folder)), name_of_cuts_(folder_.NameOfText("cuts", edition)) {}
+KeptIndex::KeptIndex(TextCache kept, const std::string& edition)
+    : kept_(std::move(kept)), name_of_cuts_(kept_.NameOfText("cuts", edition)) {}
 
-KnownCuts KeptIndex::FindCuts() const {
-  return KnownCuts(folder_.Find(name_of_cuts_).value_or(""));
-}
+KnownCuts KeptIndex::FindCuts() const { return KnownCuts(kept_.Find(name_of_cuts_).value_or("")); }
 
 std::string KeptIndex::NameOfCopy() const {
   std::string contents = name_of_cuts_ + "words, name";  // A copy with other columns is not used.
   for (const std::shared_ptr<const Document>& document : documents_)
     contents += document->name + '\0' + document->text_digest + '\0';
-  return folder_.NameOfText("passages", contents);
+  return kept_.NameOfText("passages", contents);
 }
 
 Status KeptIndex::Update(Documents documents, const std::atomic<bool>& stops, TimeUs now) {
@@ -25,7 +23,7 @@ Status KeptIndex::Update(Documents documents, const std::atomic<bool>& stops, Ti
   documents_ = std::move(documents);
   if (index_ == nullptr) {
     const std::string name = NameOfCopy();
-    const std::optional<std::string> copy = folder_.Find(name);
+    const std::optional<std::string> copy = kept_.Find(name);
     KV_ASSIGN_OR_RETURN(
         index_, copy.has_value() ? DocumentIndex::Open(*copy, documents_) : DocumentIndex::Open());
     if (copy.has_value()) {
@@ -34,7 +32,7 @@ Status KeptIndex::Update(Documents documents, const std::atomic<bool>& stops, Ti
       return OkStatus();
     }
   }
-  folder_.EraseText(std::exchange(saved_name_, ""));
+  kept_.EraseText(std::exchange(saved_name_, ""));
   changed_at_ = now;
   const Status status = index_->Update(documents_, stops);
   if (!status.ok()) index_ = nullptr;
@@ -53,9 +51,9 @@ void KeptIndex::Save() {
   if (!is_unsaved()) return;
   saved_name_ = NameOfCopy();
   was_ever_saved_ = true;
-  if (!folder_.keeps_texts()) return;
-  folder_.Keep(name_of_cuts_, KnownCuts::Write(documents_));
-  index_->Save([this](std::string_view bytes) { folder_.Keep(saved_name_, bytes); }).IgnoreError();
+  if (!kept_.keeps_texts()) return;
+  kept_.Keep(name_of_cuts_, KnownCuts::Write(documents_));
+  index_->Save([this](std::string_view bytes) { kept_.Keep(saved_name_, bytes); }).IgnoreError();
 }
 
 }  // namespace kvasir

@@ -16,14 +16,14 @@
 #include "base/status.h"
 #include "library/document_index.h"
 #include "library/known_cuts.h"
-#include "library/prompt_folder.h"
+#include "library/text_cache.h"
 
 namespace kvasir {
 
 class KeptIndex {
  public:
   // `edition` names all that decides the parts and the words. Another edition's copy is not used.
-  KeptIndex(PromptFolder folder, const std::string& edition);
+  KeptIndex(TextCache kept, const std::string& edition);
 
   KnownCuts FindCuts() const;
   // As DocumentIndex::Update. The first call takes the copy, if that is of these documents.
@@ -40,7 +40,7 @@ class KeptIndex {
  private:
   std::string NameOfCopy() const;
 
-  const PromptFolder folder_;
+  const TextCache kept_;
   const std::string name_of_cuts_;
   std::shared_ptr<DocumentIndex> index_;
   Documents documents_;     // Those of the index.

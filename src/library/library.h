@@ -26,6 +26,7 @@
 #include "library/library_folder.h"
 #include "library/library_view.h"
 #include "library/retired_documents.h"
+#include "library/text_cache.h"
 
 namespace kvasir {
 
@@ -38,7 +39,7 @@ class Library {
   struct Options {
     std::string folder;
     std::vector<std::string> excluded_paths = {};  // Files to leave out, and folders to refuse.
-    PromptFolder converted = {"", ""};
+    TextCache converted = {{"", ""}, ""};
     uint32_t max_part_tokens = 0;
     SizeOfText count_tokens = nullptr;
     // Names the release and the tokenizer. What another edition has kept is not used.

@@ -72,7 +72,7 @@ class LibraryTest : public testing::Test {
     };
     library_.emplace(
         Library::Options{.folder = folder_,
-                         .converted = {work_ / "kv", "kb", folder_, {}, max_kept_bytes},
+                         .converted = {{work_ / "kv", "kb"}, folder_, {}, max_kept_bytes},
                          .max_part_tokens = 32,
                          .count_tokens = count,
                          .edition = edition,

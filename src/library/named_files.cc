@@ -4,7 +4,7 @@
 #include <cctype>
 
 #include "base/strings.h"
-#include "library/document_files.h"
+#include "library/document_name.h"
 
 namespace kvasir {
 namespace {

@@ -215,12 +215,12 @@ Status Server::OpenPrompts() {
   const uint64_t quota = ParseKvDisk(opener_.disk).value_or(DiskStore::Options()).max_bytes;
   std::vector<std::string> folders;
   for (const NamedPrompts::Prompt& prompt : service_->prompts().all()) {
-    const PromptFolder folder(served_->home_of_prompts, prompt->name,
-                              keeps_texts ? prompt->folder : "", opener_.key,
-                              quota == 0 ? UINT64_MAX : DiskSpace::MaxTextBytes(quota));
+    const PromptFolder folder(served_->home_of_prompts, prompt->name);
     folder.Create();
     if (prompt->folder.empty()) continue;
-    libraries_.push_back(std::make_shared<ServedLibrary>(*prompt, *served_, folder));
+    const TextCache kept(folder, keeps_texts ? prompt->folder : "", opener_.key,
+                         quota == 0 ? UINT64_MAX : DiskSpace::MaxTextBytes(quota));
+    libraries_.push_back(std::make_shared<ServedLibrary>(*prompt, *served_, kept));
     service_->AddLibrary(prompt->name, libraries_.back());
     folders.push_back(prompt->folder);
   }

@@ -6,6 +6,7 @@
 #include "api/prompt/document_choice.h"
 #include "api/prompt/document_query.h"
 #include "api/served_library.h"
+#include "library/document_name.h"
 
 namespace kvasir {
 namespace {

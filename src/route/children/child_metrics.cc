@@ -6,7 +6,7 @@
 #include <vector>
 
 #include "base/prometheus_text.h"
-#include "io/text_file.h"
+#include "io/text_lines.h"
 
 namespace kvasir {
 namespace {

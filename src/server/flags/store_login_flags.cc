@@ -9,6 +9,7 @@
 #include "io/log.h"
 #include "io/secret_text.h"
 #include "io/text_file.h"
+#include "io/text_lines.h"
 #include "io/tls_context.h"
 #include "store/node/node_protocol.h"
 #include "store/redis/rdma.h"

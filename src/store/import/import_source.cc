@@ -4,7 +4,7 @@
 #include <set>
 #include <sstream>
 
-#include "io/text_file.h"
+#include "io/text_lines.h"
 
 namespace kvasir {
 namespace {
