@@ -1,4 +1,4 @@
-"""A stream with tool calls can be continued behind any token, whether a release or today's server has begun it."""
+"""A stream with reasoning and tool calls can be continued behind any token, whether a release or today's server has begun it."""
 
 import io
 import json
@@ -8,20 +8,21 @@ import unittest
 import wire
 from harness import Server, cli, entries, gguf, is_idle, packed, restricted, unpacked
 
-ANSWER = ('I write.<tool_call>{"name": "write", "arguments": {"input": "Dark is the night"}}</tool_call>\n'
+ANSWER = ('<think>A poem fits.</think>I write.<tool_call>{"name": "write", "arguments": {"input": "Dark is the night"}}</tool_call>\n'
           '<tool_call>\n{"name":"other","arguments":{"days":3}}\n</tool_call>')
 TALK = [{"role": "user", "content": "Hello"}]
 CASES = {
     "chat": ("/v1/chat/completions", {"messages": TALK, "tools": [{"type": "function", "function": {"name": "write"}}]}),
     "custom chat": ("/v1/chat/completions", {"messages": TALK, "tools": [{"type": "custom", "custom": {"name": "write"}}]}),
-    "message": ("/v1/messages", {"messages": TALK, "tools": [{"name": "write", "input_schema": {"type": "object"}}]}),
+    "message": ("/v1/messages", {"messages": TALK, "thinking": {"type": "adaptive"},
+                                 "tools": [{"name": "write", "input_schema": {"type": "object"}}]}),
     "response": ("/v1/responses", {"input": TALK, "store": False, "tools": [{"type": "custom", "name": "write"}]})}
 OPENING_EVENTS = {"message": 1, "response": 2}
 SENT_EVENTS_ENTRY = 2
 
 
 def serve():
-    gguf.write(path := os.path.join(cli.HOME.name, "calls.gguf"), {"": ANSWER}, "<tool_call>")
+    gguf.write(path := os.path.join(cli.HOME.name, "calls.gguf"), {"": ANSWER}, "<think></think><tool_call>")
     return Server(path, "--threads", 1, "--ctx", 1024, "--kv-memory", "16M")
 
 
@@ -56,6 +57,12 @@ def cuts(case, bookmarks):
             yield bookmarks[:text.tell()], sent
 
 
+def first_events(events, sent):
+    """The events up to that count, which leaves out the signature of reasoning."""
+    counted = [at for at, event in enumerate(events) if "signature_delta" not in json.dumps(event)]
+    return events[:counted[sent - 1] + 1] if sent else []
+
+
 def observe():
     with serve() as server:
         return {"streams": packed({case: json.dumps(exchange(server, case)).encode() for case in CASES})}
@@ -76,7 +83,7 @@ class CallsTest(unittest.TestCase):
             for case in CASES:
                 bookmarks, events = exchange(server, case)
                 for begun, sent in cuts(case, bookmarks):
-                    self.assertEqual(comparable(events[:sent] + exchange(server, case, begun)[1]), comparable(events), begun)
+                    self.assertEqual(comparable(first_events(events, sent) + exchange(server, case, begun)[1]), comparable(events), begun)
 
     def test_a_call_that_a_release_has_begun_ends_as_it_would_have(self):
         with serve() as server:
@@ -86,7 +93,8 @@ class CallsTest(unittest.TestCase):
                 self.assertGreater(len(in_call), 10)
                 for begun, sent in in_call:
                     wanted = comparable(events)
-                    self.assertEqual(restricted(comparable(events[:sent] + exchange(server, case, begun)[1]), wanted), wanted, begun)
+                    continued = first_events(events, sent) + exchange(server, case, begun)[1]
+                    self.assertEqual(restricted(comparable(continued), wanted), wanted, begun)
 
 
 if __name__ == "__main__":

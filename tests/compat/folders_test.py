@@ -1,4 +1,4 @@
-"""What 0.13.0 has kept in the state folder still opens: notes of folders, records of mounts and a node's responses.
+"""What releases since 0.13.0 have kept in the state folder still opens: notes of folders, records of mounts and a node's responses.
 
 Each recorded place has one response, and tombstones of every kind. HOME stands for the folder that holds them all.
 """
@@ -60,13 +60,14 @@ class Home(tempfile.TemporaryDirectory):
 
 def observe_mounts():
     with Home() as home, tempfile.TemporaryDirectory(dir=OTHER_DISK) as folder, home.serve("--kv-disk", folder):
-        text = pathlib.Path(home.name, name_of_mounts(folder)).read_text()
-    assert OTHER_DISK in text.split(), text
-    return text
+        record = pathlib.Path(home.name, name_of_mounts(folder))
+        texts = {end: pathlib.Path(f"{record}{end}").read_text() for end in ("", ".id")}
+    assert OTHER_DISK in texts[".id"].split(), texts
+    return texts
 
 
 def observe():
-    return {"mounts": observe_mounts()}
+    return {"mounts with an id": observe_mounts()}
 
 
 class FoldersTest(cli.ProgramTest):
@@ -117,10 +118,11 @@ class FoldersTest(cli.ProgramTest):
                     self.assertTrue(has_only(server, record["responses"], "kept"))
 
     def test_a_record_of_mounts_reveals_an_unmounted_disk(self):
-        for text in entries("folders", "mounts"):
+        for texts in [{"": text} for text in entries("folders", "mounts")] + entries("folders", "mounts with an id"):
             with Home() as home:
                 folder = f"{home.name}/disk/kv"
-                home.write(name_of_mounts(folder), text.replace(OTHER_DISK, f"{home.name}/disk").encode())
+                for end, text in texts.items():
+                    home.write(name_of_mounts(folder) + end, text.replace(OTHER_DISK, f"{home.name}/disk").encode())
                 self.fails("store", "--listen", f"127.0.0.1:{free_port()}", "--disk", folder, env=home.environment(),
                            code=1, says=("unmounted", name_of_mounts(folder)))
 

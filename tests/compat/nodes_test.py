@@ -1,7 +1,7 @@
 """A cluster can be upgraded one process at a time.
 
 A record has what two servers said to a node, that node's folder, and what it said to another node while it drained.
-Today's node opens every such folder once its responses are imported, and gets the commands of 0.13.0.
+Today's node opens every such folder once its responses are imported, and gets the commands of 0.14.0.
 """
 
 import contextlib
@@ -12,6 +12,7 @@ import tempfile
 import unittest
 
 import resp
+import tiny_models
 from harness import Etcd, Process, bearer, cli, free_port, packed, records, unpacked, wait_until
 from responses_test import ALICE, BOB, serve
 from stores import read_files, run_import, stop, write_files
@@ -20,7 +21,6 @@ from tombstones_test import has_only
 
 FORM = "encrypted"
 PROMPT, STORED_TOKENS = {"prompt": "This prompt fills two blocks of KV.", "cache_salt": "pepper"}, 32
-ABOUT_RESPONSES = ("REC.MERGE", "REC.TEXT", "REC.TOMBSTONE", "REC.HAS", "REC.ROOM", "REC.SWEEP", "REC.RENEW")
 LABEL = slice(96, 112)  # In a block: its run, and then the time at which it was written.
 
 
@@ -163,7 +163,8 @@ class FolderTest(unittest.TestCase):
             node = cluster.add_node(self.files)
             self.check_serves(cluster)
             self.check_has_labels_and_tombstones(node.ask)
-            self.assertTrue(has_only(cluster.server(), self.record["responses"], "kept"))
+            if "responses.db" in self.files:
+                self.assertTrue(has_only(cluster.server(), self.record["responses"], "kept"))
             self.assertLessEqual({path for path in self.record["status"] if "responses" not in path}, paths_in(json.loads(cluster.command("status", "--json"))))
 
 
@@ -179,21 +180,29 @@ class FolderWithQuotaTest(FolderTest):
     RELEASE = "50da974"
 
 
-class LastReleaseTest(FolderTest):
-    """Servers and nodes of 0.13.0 may also run beside today's node."""
+class FolderWithResponsesTest(FolderTest):
+    """That of 0.13.0 is the last one with responses."""
 
     RELEASE = "b452e08"
 
-    def check_confirms_no_text(self, command, reply):
-        """So the sender keeps it."""
-        if command[0] == "REC.MERGE" and " text" in command[1].partition("\n")[0]:
-            self.assertIn("kvasir import", reply)
+    def test_a_running_node_that_still_takes_responses_stops_a_servers_start(self):
+        [room] = {reply for command, reply in self.record["from servers"] + self.record["from a node"] if command[0] == "REC.ROOM"}
+        with Cluster() as cluster:
+            node = cluster.add_node()
+            with resp.listening(lambda command: room if command[0] == "REC.ROOM" else node.ask(command)) as port:
+                done = cli.kvasir("serve", tiny_models.chat_path(), "--port", "0", "--kv-remote", f"node://127.0.0.1:{port}")
+        self.assertEqual(done.returncode, 2)
+        self.assertIn(b"kvasir import ITS_FOLDER", done.stderr)
+
+
+class LastReleaseTest(FolderTest):
+    """Servers and nodes of 0.14.0 may also run beside today's node."""
+
+    RELEASE = "a8cb53a"
 
     def replay(self, exchanges, ask, epoch=1):
         for command, recorded in self.record[exchanges]:
-            if command[0] in ABOUT_RESPONSES:
-                self.check_confirms_no_text(command, ask(command))
-            elif not is_busy(command, recorded):
+            if not is_busy(command, recorded):
                 words = [command[0], str(epoch), *command[2:]] if command[0] == "KV.STOCK" else command
                 [reply] = wait_until(lambda: not is_busy(command, reply := ask(words)) and [reply], "an idle node")
                 self.assertEqual(meaning_of(command, reply), meaning_of(command, recorded), ascii(command)[:400])
@@ -201,7 +210,7 @@ class LastReleaseTest(FolderTest):
     def test_a_node_answers_recorded_servers(self):
         with Cluster() as cluster:
             node = cluster.add_node()
-            wait_until(lambda: node.ask(["REC.EPOCH", "0"]) == node.epoch, "the node's map")
+            wait_until(lambda: node.ask(["REC.TOMBSTONES", "0"])[1] == f"${node.epoch}", "the node's map")
             self.replay("from servers", node.ask)
             self.check_serves(cluster)
             for key, block in self.blocks.items():
@@ -213,6 +222,13 @@ class LastReleaseTest(FolderTest):
             self.replay("from a node", node.ask, node.epoch)
             self.check_serves(cluster)
             self.check_has_labels_and_tombstones(node.ask)
+            self.assertEqual(len(block_tombstones(node.ask) - self.tombstones), 2, "the repeated clear, and the note of the drain")
+
+    def test_a_node_confirms_no_record_but_the_note_of_a_drain(self):
+        _, note = sent(self.record["from a node"], "REC.MERGE")[0]
+        with Cluster() as cluster:
+            erasure = note.replace("0" * 32, "1" * 32, 1)
+            self.assertRegex(str(cluster.add_node().ask(["REC.MERGE", erasure])), "^-ERR")
 
 
 if __name__ == "__main__":

@@ -5,8 +5,8 @@ import tempfile
 import unittest
 
 import tiny_models
-from harness import Server, bearer, entries, packed, unpacked
-from stores import disk_store, left_by, write_files
+from harness import Server, bearer, entries, packed, unpacked, wait_until
+from stores import blocks_in, disk_store, left_by, stop, write_files
 
 MEMBER, OUTSIDER = "sk-secret-of-alice-1", "sk-secret-of-eve-2"
 # FOLDER stands for the folder of these files. The texts end in each way that joining treats differently.
@@ -39,10 +39,15 @@ def answer_in(reply):
     return [reply["usage"]["prompt_tokens"], [token["logprob"] for token in reply["choices"][0]["logprobs"]["content"]]]
 
 
+def await_prompts(server):
+    wait_until(lambda: all(f"the prompt {prompt} is ready" in server.log_text() for prompt in ASKERS), "the prefill")
+
+
 def observe():
     with disk_store({}) as (disk, read), serving(FILES, *disk) as server:
+        await_prompts(server)
         answers = {prompt: answer_in(ask(server, prompt, key)[2]) for prompt, key in ASKERS.items()}
-        return {"disk": {"files": packed(FILES), "answers": answers, "contents": packed(left_by(server, read))}}
+        return {"own roots": {"files": packed(FILES), "answers": answers, "contents": packed(left_by(server, read))}}
 
 
 class PromptsTest(unittest.TestCase):
@@ -57,6 +62,16 @@ class PromptsTest(unittest.TestCase):
                     self.assertEqual(answer_in(saved), record["answers"][prompt])
                     self.assertEqual(answer_in(ask(server, prompt, key)[2]), record["answers"][prompt])
                 self.assertEqual(ask(server, "handbook", OUTSIDER)[0], 404)
+
+    def test_the_kv_under_a_prompts_own_root_keeps_its_names(self):
+        for record in entries("prompts", "own roots"):
+            with disk_store(unpacked(record["contents"])) as (disk, read):
+                with serving(unpacked(record["files"]), *disk) as server:
+                    await_prompts(server)
+                    for prompt, key in ASKERS.items():
+                        self.assertEqual(answer_in(ask(server, prompt, key)[2]), record["answers"][prompt])
+                    stop(server)
+                self.assertEqual(blocks_in(read()).keys(), blocks_in(unpacked(record["contents"])).keys())
 
 
 if __name__ == "__main__":

@@ -8,6 +8,7 @@ from typing import Any
 
 import adapter_kv_test
 import identities_test
+import libraries_test
 import prompts_test
 import tiny_models
 from harness import Node, Router, Server, Stream, bearer, cli, decision_folders, free_port, image_folder, vector_folders, wait_until
@@ -178,6 +179,14 @@ def observe_prompts_and_admins() -> Surface:
         return surface | {"admins: POST /v1/kv/clear": ask(server, "/v1/kv/clear", body, bearer(identities_test.ADMIN))}
 
 
+def observe_library() -> Surface:
+    with libraries_test.documents() as folder, libraries_test.serve(folder, "plain") as server:
+        libraries_test.await_documents(server)
+        paths = ("/v1/documents?model=documents", "/v1/documents?model=documents/leave.txt", "/v1/documents?model=documents&limit=1&search=leave")
+        return {**{f"library: GET {path}": ask(server, path) for path in paths},
+                "library: metrics": {name for name in ask(server, "/metrics") if name.startswith("kvasir_prompt_")}}
+
+
 def observe_several_models() -> Surface:
     with Server(tiny_models.chat_path(), tiny_models.chat_path(32), *SMALL) as server:
         ask(server, "/v1/chat/completions", TALK)
@@ -201,4 +210,4 @@ def observe() -> Surface:
     return (observe_requests() | observe_reranking() | observe_images() | observe_keys() | observe_several_models()
             | observe_commands() | observe_encoders() | observe_decisions() | observe_gateway()
             | observe_running_request_and_bucket() | observe_adapters_and_savings() | observe_several_nodes()
-            | observe_prompts_and_admins())
+            | observe_prompts_and_admins() | observe_library())

@@ -1,7 +1,4 @@
-"""Every command, option, route, field and metric of 0.13.0 is still there. Additions are free.
-
-The record of b452e08 lacks only what CHANGELOG.md names as removed.
-"""
+"""Every command, option, route, field and metric of 0.14.0 is still there. Additions are free."""
 
 import functools
 import itertools
@@ -201,18 +198,12 @@ def observe():
     return {group: sorted(items) for group, items in surface.items()}
 
 
-# The changelog has their upgrade step.
-REMOVED = {"node metrics": {"kvasir_node_underreplicated_responses gauge",
-                            *(f"kvasir_responses_{name} gauge" for name in ("up", "bytes", "limit_bytes")),
-                            *(f"kvasir_responses_{name}_total counter" for name in ("displaced", "expired", "corrupt", "dropped_tombstones"))}}
-
-
 class SurfaceTest(unittest.TestCase):
     def test_nothing_of_an_earlier_release_is_missing(self):
         for release, record in records("surface").items():
             for group in record.keys() - {"version"}:
                 with self.subTest(release=release, group=group):
-                    self.assertEqual(set(record[group]) - set(observe().get(group, ())), REMOVED.get(group, set()))
+                    self.assertEqual(set(record[group]) - set(observe().get(group, ())), set())
 
     def test_a_wrong_option_or_value_would_be_noticed(self):
         self.assertFalse(accepts("serve", ("--no-such-option", 1)))
