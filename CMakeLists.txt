@@ -45,7 +45,7 @@ find_program(CLANG_PROGRAM NAMES clang++-18 clang++-14 clang++)
 if((KVASIR_TIDY OR KVASIR_FUZZ) AND NOT CMAKE_CXX_COMPILER)
   set(CMAKE_CXX_COMPILER ${CLANG_PROGRAM})
 endif()
-project(kvasir VERSION 0.14.0 LANGUAGES CXX)
+project(kvasir VERSION 0.15.0 LANGUAGES CXX)
 
 option(KVASIR_WERROR "Treat warnings as errors" OFF)
 option(KVASIR_TESTS "Build the tests" ON)

@@ -14,6 +14,7 @@
 #include "base/strings.h"
 #include "io/descriptor.h"
 #include "io/text_file.h"
+#include "library/document_name.h"
 #include "library/document_text.h"
 
 namespace kvasir {

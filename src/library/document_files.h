@@ -10,7 +10,6 @@
 #include <vector>
 
 #include "base/status.h"
-#include "library/document_name.h"
 #include "library/excluded_paths.h"
 
 namespace kvasir {

@@ -7,6 +7,7 @@
 #include "api/handover/bookmark_text.h"
 #include "api/handover/bookmarks.h"
 #include "api/prompt/document_choice.h"
+#include "library/document_name.h"
 #include "library/library.h"
 
 namespace kvasir {

@@ -8,6 +8,7 @@
 #include "api/prompt/named_start.h"
 #include "api/prompt/quoted_chat.h"
 #include "base/strings.h"
+#include "library/document_name.h"
 #include "library/library.h"
 
 namespace kvasir {

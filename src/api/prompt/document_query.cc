@@ -5,8 +5,8 @@
 
 #include "base/strings.h"
 #include "io/url.h"
-#include "library/document_files.h"
 #include "library/document_index.h"
+#include "library/document_name.h"
 #include "library/search_words.h"
 #include "text/utf8.h"
 
