@@ -22,7 +22,9 @@ bool HasFiniteMaximum(const LogitsRow& logits) {
 
 StepSampler::StepSampler(ModelRunner& runner, WorkerTeam* team, uint32_t max_samples)
     : runner_(runner), team_(team), masks_(max_samples) {
-  const uint32_t workers = team == nullptr ? 1 : static_cast<uint32_t>(team->worker_count());
+  uint32_t workers = team == nullptr ? 1 : static_cast<uint32_t>(team->worker_count());
+  // The threads that send the tokens need a core. If they took the engine's, a GPU would wait.
+  if (runner.profile().launch_us > 0 && workers > 1) --workers;
   for (uint32_t i = 0; i < std::min({workers, max_samples, kMaxWorkers}); ++i) {
     scratch_.emplace_back(runner.config().vocab_size);
   }
