@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 INK, MUTED, GRID = "#1c2430", "#66707e", "#e3e7ec"
 COLD_COLOUR, CACHED_COLOUR = "#8b95a3", "#0f8a5f"
-BAR_PIXELS = 440  # The longest bar.
+CAPTION_PIXELS = 8  # For each character.
 
 
 class Chart:
@@ -49,8 +49,9 @@ def bar_chart(title: str, bars: list[Bar]) -> str:
     svg = Chart(700, 48 + 28 * len(bars))
     svg.text(12, 24, title, font_size=15, font_weight=600)
     longest = max(bar.value for bar in bars)
+    most_pixels = 510 - CAPTION_PIXELS * max(len(bar.caption) for bar in bars)
     for number, bar in enumerate(bars):
-        y, width = 56 + 28 * number, max(1, round(BAR_PIXELS * bar.value / longest))
+        y, width = 56 + 28 * number, max(1, round(most_pixels * bar.value / longest))
         svg.text(12, y, bar.label, font_size=14)
         svg.rect(170, y - 14, width, 18, bar.colour)
         svg.text(178 + width, y, bar.caption, font_size=14)
