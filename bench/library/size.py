@@ -4,7 +4,7 @@
     bench/library/size.py MODEL XQUAD [--documents 10000] [--bytes 100000000] [--quota 1G]
 
 The documents are English sentences of XQuAD in random order. A tenth of their words are made up, from a vocabulary that
-follows Zipf's law, so that the index grows as with real text. Use a small model: it prefills what fits the quota.
+follows Zipf's law, so that the index grows as with real text. Use a model of a few layers: it prefills what fits the quota.
 """
 
 import itertools
@@ -68,7 +68,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as work:
         folder = pathlib.Path(work, "documents")
         folder.mkdir()
-        stores = ("--kv-disk", f"{work}/kv,{options.quota}", "--kv-memory", "16M", "--ctx", 8192)
+        stores = ("--kv-disk", f"{work}/kv,{options.quota}", "--kv-memory", "32M", "--ctx", 8192)
         with Served(options, folder, *stores) as server:
             server.wait_for_scan()
             server.ask("Hello")
