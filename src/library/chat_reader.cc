@@ -122,14 +122,24 @@ Status ChatReader::RankQuestions(std::span<const std::string> questions) {
 }
 
 StatusOr<ChatReader::Finding> ChatReader::Find(std::string_view question) {
-  const std::vector<NamedFiles::Mention> mentions = named_files_.In(question);
+  const auto [mentions, unknown_names] = named_files_.In(question);
   const auto name_of = [](const NamedFiles::Mention& one) { return one.front()->file.name; };
-  const QuestionWords words(question, JoinTexts(mentions, " ", name_of));
-  Finding finding = {.refers_back = words.refers_back};
-  if (mentions.empty() || !words.is_vague()) {
+  std::string file_names = JoinTexts(mentions, " ", name_of);
+  Finding finding;
+  for (const std::string_view name : unknown_names) {
+    KV_ASSIGN_OR_RETURN(const bool is_subject, IsInAText(name));
+    if (is_subject) continue;
+    file_names += fmt::format(" {}", name);
+    finding.note += fmt::format(
+        "You have no file {}. If the question is about its content, say so, and do not guess.\n\n",
+        name);
+  }
+  const QuestionWords words(question, file_names);
+  finding.refers_back = words.refers_back;
+  if (file_names.empty() || !words.is_vague()) {
     KV_ASSIGN_OR_RETURN(finding.ranking, index_.Rank(words, path_));
   }
-  if (mentions.empty() && words.is_vague()) return finding;
+  if (file_names.empty() && words.is_vague()) return finding;
   finding.match = Match::kWeak;
   if (!mentions.empty()) {
     for (const NamedFiles::Mention& mention : mentions) AddNamedFile(mention, &finding);
@@ -145,6 +155,15 @@ StatusOr<ChatReader::Finding> ChatReader::Find(std::string_view question) {
       evidence.repeated >= kStrongRepeatedWords && is_mostly_found && !finding.refers_back;
   if (names_subject || evidence.found >= kStrongFoundWords) finding.match = Match::kStrong;
   return finding;
+}
+
+// A document may speak of a file that the library lacks, as of robots.txt.
+StatusOr<bool> ChatReader::IsInAText(std::string_view name) const {
+  KV_ASSIGN_OR_RETURN(Ranking ranking, index_.Rank(QuestionWords(name), path_));
+  ranking.passages.resize(std::min(ranking.passages.size(), kClosePassageRank));
+  return std::ranges::any_of(ranking.passages, [lower = LowerCase(name)](const RankedPassage& one) {
+    return LowerCase(one.part.text()).find(lower) != std::string::npos;
+  });
 }
 
 // If several files have the name, the one that fits the question best is meant.
@@ -214,7 +233,7 @@ ChatReading::Turn ChatReader::QuotesOf(const Turn& turn) const {
         is_better ? quotes.begin() + static_cast<ptrdiff_t>(better_count++) : quotes.end(), *quote);
     if (++other_count == kMaxOtherPassages) break;
   }
-  return {std::move(quotes), finding.note};
+  return {std::move(quotes), finding.note, /*names_files=*/!finding.named.empty()};
 }
 
 std::vector<RankedPassage> ChatReader::OtherPassagesOf(const Turn& turn) const {

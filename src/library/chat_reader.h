@@ -54,6 +54,7 @@ class ChatReader {
 
   Status RankQuestions(std::span<const std::string> questions);
   StatusOr<Finding> Find(std::string_view question);
+  StatusOr<bool> IsInAText(std::string_view name) const;
   void AddNamedFile(const NamedFiles::Mention& mention, Finding* finding);
   bool ChoosesAnew(const Finding& finding) const;
   std::optional<ChosenPart> PartFor(const Finding& finding) const;

@@ -165,6 +165,28 @@ TEST_P(Chat, NoOtherFileAnswersForASkippedOrUnreadOne) {
   EXPECT_EQ(Choice({"Summarize vacation.pdf"}).kind, LibraryChoice::Kind::kPending);
 }
 
+TEST_P(Chat, NoOtherFileAnswersForAnUnknownOne) {
+  for (const char* name : {"office.docx", "Severance.PDF", "hr/vacation.xlsx"}) {
+    const ChatReading reading = Choice({fmt::format("Summarize \"{}\".", name)}).reading;
+    EXPECT_THAT(reading.DocumentsRead(), IsEmpty()) << name;
+    EXPECT_THAT(reading.turns.at(0).note, HasSubstr(fmt::format("no file {}. ", name)));
+  }
+  EXPECT_THAT(SourceTexts({"Vacation?", "Summarize severance.pdf"}), IsEmpty());
+  const ChatReading reading = Choice({"Does sentry.pdf have my vacation days?"}).reading;
+  EXPECT_THAT(Texts(reading.sources), ElementsAre(kVacation));
+  EXPECT_THAT(reading.turns.at(0).note, HasSubstr("no file sentry.pdf"));
+}
+
+TEST_P(Chat, ANameInADocumentALinkAndAProgramAreNoUnknownFiles) {
+  Add("it/web.md", "Crawlers obey Robots.txt. The server runs on Node 20.");
+  for (const char* question :
+       {"What is robots.txt?", "什么是robots.txt？", "What about Node.js?", "Crawlers and .pdf?",
+        "Do crawlers see https://example.com/a.html?"}) {
+    EXPECT_EQ(Chosen({question}), "it/web.md") << question;
+    EXPECT_EQ(Choice({question}).reading.turns.at(0).note, "") << question;
+  }
+}
+
 TEST_P(Chat, ASearchWaitsForEveryUnreadFileWithinItsPath) {
   Add("hr/new.pdf", "", FileState::kNew);
   EXPECT_EQ(View().Search("", {"sentry"}, "", 10).kind, LibraryChoice::Kind::kPending);

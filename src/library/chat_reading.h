@@ -16,7 +16,8 @@ struct ChatReading {
   struct Turn {
     // Sentences of `part` and passages of others, best first. Earlier turns may have the same.
     std::vector<Quote> quotes = {};
-    std::string note = {};  // About files that the question names, but that are skipped.
+    std::string note = {};  // About files that the question names, but that are skipped or unknown.
+    bool names_files = false;  // The question has asked for each of the other documents.
   };
 
   // Each of those that it has text from, once.

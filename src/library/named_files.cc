@@ -5,6 +5,7 @@
 
 #include "base/strings.h"
 #include "library/document_name.h"
+#include "library/document_text.h"
 
 namespace kvasir {
 namespace {
@@ -56,17 +57,46 @@ size_t CountNamedFolders(std::string_view text, const std::string& path) {
   return count;
 }
 
+// The word at the text's end, if it could be a document's name; else empty.
+std::string_view DocumentNameAtEndOf(std::string_view text) {
+  constexpr std::string_view kOfficeExtensions[] = {".doc", ".rtf", ".xls",  ".xlsx", ".ods",
+                                                    ".csv", ".ppt", ".pptx", ".odp"};
+  std::string_view word = text.substr(text.find_last_of(" \t\r\n\"'`([<*") + 1);
+  // Scripts without blanks have three bytes for a character, and a name may follow one directly.
+  for (size_t i = word.size(); i-- > 3;) {
+    if (static_cast<uint8_t>(word[i - 3]) < 0xE0 || !IsLetterOrDigit(word[i])) continue;
+    word.remove_prefix(i);
+    break;
+  }
+  const std::string lower = LowerCase(word);
+  const size_t dot = lower.rfind('.');
+  const bool is_link = lower.starts_with("www.") || lower.find("://") != std::string::npos;
+  if (is_link || dot == 0 || lower[dot - 1] == '/') return {};
+  const bool is_document =
+      CheckDocumentKind(word).ok() || std::ranges::count(kOfficeExtensions, lower.substr(dot)) > 0;
+  return is_document ? word : std::string_view();
+}
+
 }  // namespace
 
-std::vector<NamedFiles::Mention> NamedFiles::In(std::string_view question) {
-  std::vector<Mention> mentions;
+NamedFiles::Names NamedFiles::In(std::string_view question) {
+  Names names;
   for (const size_t end : OuterEndsOfNames(question)) {
     const size_t bytes = std::min(end, kMaxPathBytes);
-    Mention mention = AtEndOf(Folded(question.substr(end - bytes, bytes)));
-    if (!mention.empty() && std::ranges::count(mentions, mention) == 0)
-      mentions.push_back(std::move(mention));
+    const std::string_view text = question.substr(end - bytes, bytes);
+    Mention mention = AtEndOf(Folded(text));
+    if (!mention.empty()) {
+      if (std::ranges::count(names.mentions, mention) == 0)
+        names.mentions.push_back(std::move(mention));
+      continue;
+    }
+    // A word that fills the text is too long for a name, and may begin within a character.
+    const std::string_view name = DocumentNameAtEndOf(text);
+    if (!name.empty() && name.size() < kMaxPathBytes &&
+        std::ranges::count(names.unknown, name) == 0)
+      names.unknown.push_back(name);
   }
-  return mentions;
+  return names;
 }
 
 // A name may have blanks, so the longest one counts.

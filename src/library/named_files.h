@@ -18,12 +18,19 @@ class NamedFiles {
   // The files that one name fits equally well, in the order of their paths. It is not empty.
   using Mention = std::vector<std::shared_ptr<const LibraryFile>>;
 
+  // Both are in the order of the question.
+  struct Names {
+    std::vector<Mention> mentions;
+    // Words of the question that end as a document's name does, but fit no file. No link is among them.
+    std::vector<std::string_view> unknown;
+  };
+
   // `files` must outlive it.
   explicit NamedFiles(LibraryFiles files) : files_(files) {}
 
-  // In the order of the question, for its first and last few words that look like a file's name.
+  // For the question's first and last few words that look like a file's name.
   // Cost: linear in the question, and once in the files.
-  std::vector<Mention> In(std::string_view question);
+  Names In(std::string_view question);
 
  private:
   Mention AtEndOf(std::string_view text);

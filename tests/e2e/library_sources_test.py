@@ -79,6 +79,14 @@ class QuotesTest(SourcesCase):
             reply = ask(server, "", both, model="kb", logprobs=False, top_logprobs=None, **fields)
             self.assertEqual([source["document"] for source in reply["sources"]], ["benefits.md"], fields)
 
+    def test_the_model_hears_that_a_named_file_has_no_room(self):
+        self.put("severance.md", f"{SEVERANCE} {text(1, 800)}")
+        server = self.ready_server(context=2048)
+        self.assertIn(SEVERANCE, self.shown(server, COMPARISON))
+        prompt = self.shown(server, COMPARISON + "." * 900)
+        self.assertNotIn(SEVERANCE, prompt)
+        self.assertIn("There is no room for severance.md.", prompt)
+
     def test_no_request_gets_a_quote_of_a_changed_file_and_the_fingerprint_follows(self):
         os.link(self.root / "severance.md", outside := pathlib.Path(self.folder, "link"))  # No scan hears of it.
         server = self.ready_server()

@@ -24,10 +24,9 @@ struct QuoteCut {
   bool has_sentences = true;
 };
 
-// From the most quotes to the fewest.
+// From the most quotes to the fewest. REQUIRES: there is a turn.
 std::vector<QuoteCut> CutsOf(size_t turn_count) {
   std::vector<QuoteCut> cuts;
-  if (turn_count == 0) return cuts;
   const size_t last = turn_count - 1;
   for (size_t first = 0; first < last; first += kTurnsInCut) cuts.push_back({first});
   cuts.insert(cuts.end(), {{last}, {last, false}, {last, false, false}});
@@ -63,7 +62,13 @@ class QuotedChat {
     std::vector<Quote> sentences;
     for (const Quote& quote : turn.quotes) {
       const bool is_sentence = quote.part == reading_.part;
-      if (!(is_sentence ? cut_.has_sentences : cut_.has_passages)) continue;
+      if (!(is_sentence ? cut_.has_sentences : cut_.has_passages)) {
+        if (!is_sentence && turn.names_files) {
+          text += fmt::format("There is no room for {}. Say so, and do not guess its content.\n\n",
+                              quote.part.document->name);
+        }
+        continue;
+      }
       if (!given_.insert(quote.text()).second) continue;
       if (is_sentence) {
         sentences.push_back(quote);
@@ -121,24 +126,28 @@ void AddQuotes(const ServedModel& model, const PromptOptions& options, ChatPromp
     return earlier + CountChatTokens(model.TemplateOf(input), model.text->tokenizer(), one, limited)
                          .value_or(context);
   };
-  const uint64_t bare = count(*chat);
-  // A limit beyond the room is lowered, or fails the request anyway.
-  const uint64_t asked = input.answer_tokens.value_or(1);
-  const uint64_t needed = bare + asked <= context ? std::max<uint64_t>(asked, 1) : 1;
-  const uint64_t wanted = std::max<uint64_t>(
-      {needed, RoomForAnswer(context, input.answer_tokens), RoomForAnswer(context, {})});
-
-  input.sources = GivenSources(reading, {});
-  for (const QuoteCut& cut : CutsOf(reading.turns.size())) {
-    // Without its note, a question about a skipped file would be answered from another one.
-    const uint64_t room = cut.has_sentences ? wanted : needed;
-    const uint64_t limit = std::min<uint64_t>(context - room, input.max_quoted_tokens);
-    if (bare > limit) continue;
+  const auto takes = [&](const QuoteCut& cut, uint64_t room) {
     const QuotedChat quoted(model, *input.quotes, *chat, cut);
-    if (count(quoted.chat()) > limit) continue;
+    const uint64_t tokens = count(quoted.chat());
+    if (tokens + room > context || tokens > input.max_quoted_tokens) return false;
     input.sources = GivenSources(reading, quoted.texts());
     *chat = quoted.chat();
-    return;
+    return true;
+  };
+  const uint64_t asked = std::max<uint64_t>(input.answer_tokens.value_or(1), 1);
+  const uint64_t usual =
+      std::max(RoomForAnswer(context, input.answer_tokens), RoomForAnswer(context, {}));
+
+  // All quotes usually fit, and each count tokenizes the whole document.
+  input.sources = GivenSources(reading, {});
+  if (reading.turns.empty() || takes({}, std::max(asked, usual))) return;
+  const uint64_t bare = count(*chat);
+  // A limit beyond the room is lowered, or fails the request anyway.
+  const uint64_t needed = bare + asked <= context ? asked : 1;
+  for (const QuoteCut& cut : CutsOf(reading.turns.size())) {
+    // Without its note, a question about a skipped file would be answered from another one.
+    const uint64_t room = cut.has_sentences ? std::max(needed, usual) : needed;
+    if (bare + room <= context && takes(cut, room)) return;
   }
 }
 
