@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <bit>
 #include <cmath>
+#include <functional>
 #include <map>
 #include <tuple>
 #include <unordered_set>
@@ -47,6 +48,14 @@ double RarityOfWord(double matching_parts, double all_parts) {
   if (matching_parts <= 1) return 1;
   return std::min(
       1.0, std::log(all_parts / matching_parts) / std::log(std::min(all_parts, kPartsPerRareWord)));
+}
+
+// Common words match most passages, and few of those are worth finding their document. Ties stay.
+void KeepBestScores(std::vector<std::pair<int64_t, double>>* scores) {
+  if (std::ssize(*scores) <= kMaxRankedPassages) return;
+  const auto last = scores->begin() + kMaxRankedPassages - 1;
+  std::ranges::nth_element(*scores, last, std::greater(), &std::pair<int64_t, double>::second);
+  std::erase_if(*scores, [least = last->second](const auto& one) { return one.second < least; });
 }
 
 bool RanksBefore(const RankedPassage& one, const RankedPassage& other) {
@@ -238,7 +247,7 @@ StatusOr<DocumentIndex::Terms> DocumentIndex::Weigh(const std::set<std::string>&
     const bool is_rare = std::ssize(rows) <= kMaxPassagesOfWord;
     if (!rows.empty()) (is_rare ? terms.rare : terms.common).push_back(TermOf(word));
     std::vector<std::optional<size_t>> parts;
-    for (const int64_t row : rows) parts.push_back(PartOfRow(row));
+    for (size_t i = 0; is_rare && i < rows.size(); ++i) parts.push_back(PartOfRow(rows[i]));
     const auto part_count = std::unique(parts.begin(), parts.end()) - parts.begin();
     const auto all_passages = static_cast<double>(scope_.passage_count);
     const double weight = WeightOfWord(std::min<double>(rows.size(), all_passages), all_passages);
@@ -278,17 +287,20 @@ StatusOr<Ranking> DocumentIndex::Rank(const QuestionWords& question, std::string
   Ranking ranking;
   KV_ASSIGN_OR_RETURN(const Terms specific, Weigh(question.specific, true, &ranking.words));
   KV_ASSIGN_OR_RETURN(const Terms general, Weigh(question.general, false, &ranking.words));
-  KV_ASSIGN_OR_RETURN(const Scores scores, Score(question.is_vague() ? general : specific));
+  KV_ASSIGN_OR_RETURN(Scores scores, Score(question.is_vague() ? general : specific));
   Scores additions;
   if (!question.is_vague()) {
     KV_ASSIGN_OR_RETURN(additions, Score(Terms{general.rare, {}}));
   }
-  for (auto [row, score] : scores) {
+  for (const auto& [row, addition] : additions) {
+    const auto found = std::ranges::lower_bound(scores, row, {}, &Scores::value_type::first);
+    if (found != scores.end() && found->first == row)
+      found->second += kWeightOfGeneralWords * addition;
+  }
+  KeepBestScores(&scores);
+  for (const auto& [row, score] : scores) {
     const std::optional<size_t> place = PartOfRow(row);
     if (!place.has_value()) continue;
-    const auto added = std::ranges::lower_bound(additions, row, {}, &Scores::value_type::first);
-    if (added != additions.end() && added->first == row)
-      score += kWeightOfGeneralWords * added->second;
     const IndexedPart& indexed = parts_[*place];
     ranking.passages.push_back(
         {indexed.part, static_cast<uint32_t>(row - indexed.first_row), score});
