@@ -34,7 +34,14 @@ class RankedWeights {
 
   double ScoreOf(float logit) const { return (double{logit} - max_) * inverse_temperature_; }
   double ScoreAt(uint32_t rank) { return ScoreOf(logits_.value(IdAt(rank))); }
-  double WeightAt(uint32_t rank) { return ExpNonPositive(ScoreAt(rank)); }
+  // Each cut and the draw read the first ranks again.
+  double WeightAt(uint32_t rank) {
+    if (rank < weighed_count_) return first_weights_[rank];
+    const double weight = ExpNonPositive(ScoreAt(rank));
+    if (rank == weighed_count_ && rank < first_weights_.size())
+      first_weights_[weighed_count_++] = weight;
+    return weight;
+  }
 
   // The standard deviation of the scores of all tokens that are not forbidden.
   double ScoreDeviation() const {
@@ -104,6 +111,8 @@ class RankedWeights {
   SamplerScratch& scratch_;
   uint32_t window_ = 0;  // Ranks known so far.
   uint32_t expected_ = 0;
+  std::array<double, kFirstWindow> first_weights_ = {};
+  uint32_t weighed_count_ = 0;
 };
 
 // The ranks [begin, end) that the cuts have left, and their mass.

@@ -269,7 +269,9 @@ std::optional<size_t> Sequence::AddText(TokenId token) {
     text = undecided_.append(text);
     if (thoughts_->undecided() && !is_spelled) return std::nullopt;
   }
-  StopMatcher::Result result = stop_matcher_.Feed(text);
+  // Most answers have no stop string, and with hundreds of streams the matcher is not in the cache.
+  StopMatcher::Result result =
+      options_.stops.empty() ? StopMatcher::Result{text, std::nullopt} : stop_matcher_.Feed(text);
   text_.append(result.emit);
   undecided_.clear();
   if (is_spelled) {
