@@ -34,7 +34,8 @@ class FileTable {
     TimeUs convert_at = kNever;  // It stays set while the conversion runs.
     std::unique_ptr<Conversion> conversion = nullptr;
     GrowingPause retry_pause{10'000'000, 86'400'000'000};
-    bool is_wanted = false;  // A request waits for it.
+    bool is_wanted = false;       // A request waits for it.
+    std::string disk_fault = {};  // Why the last read has failed, if its questions wait for that.
   };
   // What has happened since TakeChanges was last called.
   struct Changes {

@@ -144,9 +144,11 @@ void Library::Read(Entry& entry) {
   }
   // A file that grows all the time must not hold up the first scan. Requests check it anyway.
   // After a fault of the disk, the document waits too, so that no other one gets its questions.
-  const bool must_wait = shown->wins_questions()
-                             ? !is_as_listed || absl::IsUnavailable(bytes.status())
-                             : !is_as_listed && !bytes.ok();
+  const bool waits_for_disk = shown->wins_questions() && absl::IsUnavailable(bytes.status());
+  const std::string disk_fault(waits_for_disk ? MessageOf(bytes.status()) : "");
+  if (std::exchange(entry.disk_fault, disk_fault) != disk_fault) is_published_ = false;
+  const bool must_wait =
+      waits_for_disk || (!is_as_listed && (shown->wins_questions() || !bytes.ok()));
   if (must_wait) {
     folder_.SuspectChange();
     entry.read_at = clock_.Now() + FileTable::kSettleUs;
@@ -294,6 +296,13 @@ std::vector<std::string> Library::TroublesOfFiles() const {
   for (const std::string& name : slow_names_) {
     troubles.push_back(fmt::format("has been converting {} for more than {} s",
                                    WithEscapedControls(name), kSlowConversionUs / 1'000'000));
+  }
+  const auto has_fault = [](const Entry& entry) { return !entry.disk_fault.empty(); };
+  const auto faulty = std::ranges::find_if(table_.entries(), has_fault);
+  if (faulty != table_.entries().end()) {
+    troubles.push_back(fmt::format("waits for {}: {}; repair its disk, or remove the file",
+                                   WithEscapedControls(faulty->shown->file.name),
+                                   faulty->disk_fault));
   }
   std::set<std::string> packages;
   for (const Entry& entry : table_.entries()) {

@@ -178,6 +178,7 @@ class DisksTest(StatesCase):
                 fault.touch()
                 os.utime(page)
                 self.assertRegex(shown(server, question), "^503", call)
+                wait_until(lambda server=server: re.search("boiler.html.*Input/output error", health(server)), "the word in /health")
                 self.assertIn("Document: hr/leave.txt", answer(server, "Holidays?"))
             with self.server(*options, disk="kv", env=env) as server:
                 wait_until(lambda server=server: re.match("503.*boiler.html.*Input/output error", shown(server, question)), "the cause")
