@@ -134,6 +134,7 @@ class PackageTest(unittest.TestCase):
         with self.library_with_a_pdf(program, model, folder, root) as server:
             reply = server.chat("Are quinces hard?", model="documents")
         self.assertEqual((reply["model"], reply["choices"][0]["message"]["content"]), ("documents/quinces.pdf", ANSWER))
+        self.assertEqual(reply["sources"], [{"document": "quinces.pdf", "page": 1, "text": "Quinces are hard"}])
 
     def embeds(self, program, folder, root=""):
         """`program` runs in `root`, and serves an encoder that is written to `folder` there."""
