@@ -28,10 +28,9 @@ Lead LeadOf(uint8_t byte) {
 
 }  // namespace
 
-Utf8Char DecodeUtf8(std::string_view text, size_t offset) {
+Utf8Char DecodeLongUtf8(std::string_view text, size_t offset) {
   KV_DCHECK(offset < text.size());
   const uint8_t first = static_cast<uint8_t>(text[offset]);
-  if (first < 0x80) return {first, 1, true, false};
   const Lead lead = LeadOf(first);
   const uint32_t broken = 0xD800u + first;
   if (lead.trailing == 0) return {broken, 1, false, false};

@@ -31,8 +31,15 @@ struct Utf8Char {
   bool incomplete = false;
 };
 
+// As DecodeUtf8. REQUIRES: the byte at `offset` is not ASCII.
+Utf8Char DecodeLongUtf8(std::string_view text, size_t offset);
+
 // The character that starts at `offset`. REQUIRES: offset < text.size().
-Utf8Char DecodeUtf8(std::string_view text, size_t offset);
+// It is inline because g++ returns the struct through the stack, which stalls the processor.
+inline Utf8Char DecodeUtf8(std::string_view text, size_t offset) {
+  const uint8_t first = static_cast<uint8_t>(text[offset]);
+  return first < 0x80 ? Utf8Char{first, 1, true, false} : DecodeLongUtf8(text, offset);
+}
 
 // Appends a character. REQUIRES: it is at most U+10FFFF and no surrogate.
 void AppendUtf8(uint32_t code_point, std::string* out);
