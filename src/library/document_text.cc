@@ -172,10 +172,11 @@ DocumentText DocumentReader::Convert(std::string_view name, std::string_view byt
   const Status& fault = conversion.status();
   DocumentText document = std::move(found.document);
   const bool is_of_earlier_release = found.edition.empty();
-  // That release gave an ODT file to the same pandoc, which misreads it.
+  // That release gave an ODT file to the same pandoc, which misreads it. Such a text is not kept, or it
+  // would serve again after each start.
   const bool is_misread = is_of_earlier_release && format == "odt" && absl::IsUnimplemented(fault);
   if (!document.status.ok() || is_misread) {
-    document = {.status = fault, .kept_name = document.kept_name};
+    document = {.status = fault, .kept_name = is_misread ? "" : document.kept_name};
   } else if (is_of_earlier_release) {
     document.warning += fmt::format("; it has no new text: {}", MessageOf(fault));
   }

@@ -3,11 +3,13 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 #include <unistd.h>
+#include <zip.h>
 
 #include <cstdlib>
 #include <filesystem>
 #include <fstream>
 
+#include "io/text_file.h"
 #include "library/convert/work_folder.h"
 
 namespace kvasir {
@@ -108,6 +110,25 @@ TEST_F(KeptTexts, ThatOfTheEarlierReleaseServesUntilAConverterReplacesIt) {
   EXPECT_THAT(replaced.warning, HasSubstr("page 2 has no text"));
   EXPECT_EQ(Find("a.pdf").page_starts, replaced.page_starts);
   EXPECT_TRUE(std::filesystem::is_empty(work_ / "tmp"));
+}
+
+TEST_F(KeptTexts, OneThatTheEarlierReleaseHasMisreadIsNotKept) {
+  constexpr std::string_view kContent =
+      "<a><office:body><office:text><table:table-header-rows/></office:text></office:body></a>";
+  zip_t* const archive = zip_open((work_ / "a.odt").c_str(), ZIP_CREATE, nullptr);
+  zip_file_add(archive, "content.xml",
+               zip_source_buffer(archive, kContent.data(), kContent.size(), 0), 0);
+  ASSERT_EQ(zip_close(archive), 0);
+  const std::string bytes = ReadBinary(work_ / "a.odt", kMaxTextBytes).value();
+  const std::string name = kept_.NameOfText(
+      "pandoc --sandbox --from=odt --to=plain+raw_html --standalone --wrap=none", bytes);
+  kept_.Keep(name, "A table without its header");
+  EXPECT_EQ(DocumentReader(kept_).Convert("a.odt", bytes, /*stops=*/false).kept_name, name);
+
+  Install("pandoc", "2.17", "echo A table without its header");
+  const DocumentText text = DocumentReader(kept_).Convert("a.odt", bytes, /*stops=*/false);
+  EXPECT_THAT(MessageOf(text.status), HasSubstr("misreads its header rows"));
+  EXPECT_EQ(text.kept_name, "");
 }
 
 TEST_F(KeptTexts, ATooOldConverterIsNamedAndTriedAgain) {
