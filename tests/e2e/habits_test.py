@@ -135,7 +135,7 @@ class OptionsTest(ProgramTest):
         for name in (name for name in names if name != "-n"):  # A server has this one.
             # Only other commands lack these.
             for_chats = name in ("--chat-template-kwargs", "--reasoning-budget", "-rea", "--no-mmproj", "-mm")
-            command = ["perplexity", "--file", "no-such-file"] if for_chats else ["serve", "--max-batch", "999"]
+            command = ["perplexity", "--file", "no-such-file"] if for_chats else ["serve", "--max-batch", "999", "--max-batch-tokens", "16"]
             command = ["tokenize"] if name in ("--pooling", "--lora") else command
             result = subprocess.run([BINARY, *command, "--model", MODEL, f"{name}=7"],
                                     capture_output=True, text=True, env=clean_environment(), check=False, timeout=20)
