@@ -16,6 +16,9 @@ from pathlib import Path
 import jobs
 import lint
 
+# They embed what only a whole build makes, and every build compiles them by themselves.
+EMBEDDERS = {"src/door/page.cc", "src/gpu/ptx.cc"}
+
 
 def errors_in(path: str, flags: lint.Flags, headers: lint.PrecompiledHeaders) -> str:
     done = subprocess.run([lint.CLANG, *flags, *headers.options(flags), "-w", "-fsyntax-only", "-ferror-limit=5", path],
@@ -29,7 +32,7 @@ def main() -> int:
     named = [path.resolve() for path in parser.parse_args().files] or [lint.ROOT]
     os.chdir(lint.ROOT)
     flags = lint.compile_flags()
-    paths = [path for path in sorted(flags) if any((lint.ROOT / path).is_relative_to(name) for name in named)]
+    paths = [path for path in sorted(flags.keys() - EMBEDDERS) if any((lint.ROOT / path).is_relative_to(name) for name in named)]
     if not paths:
         parser.error("no target compiles these files")
     failed = 0
