@@ -146,6 +146,7 @@ class BareSystemTest(PackageTest):
         """A bare system stands in for the base image. The tarball stands in for the stage that compiles, and this machine for that of the converters."""
         work = self.new_folder()
         buildah = ["buildah", "--root", f"{work}/store", "--runroot", f"{work}/run", "--storage-driver", "vfs"]
+        self.write_papers(self.root)
         base = output_of(*buildah, "from", "scratch").strip()
         output_of(*buildah, "add", base, self.root, "/")
         output_of(*buildah, "commit", base, "bare")
@@ -157,11 +158,11 @@ class BareSystemTest(PackageTest):
         container = output_of(*buildah, "from", "--pull=false", "kvasir").strip()
         run = [*buildah, "run", "--isolation", "chroot", container]
         self.assertEqual(output_of(*run, "id", "-u"), "10001\n")
-        self.assertEqual(output_of(*run, "sh", "-c", "echo Plums >/tmp/a.txt && mutool convert -o /tmp/a.xhtml /tmp/a.txt && pandoc --to=plain /tmp/a.xhtml"), "Plums\n")
-        with InstalledServer([*run, "kvasir", *SERVE, "--host", "127.0.0.1", "/model.gguf"], ENVIRONMENT) as server:
+        with InstalledServer([*run, "kvasir", *SERVE, "--host", "127.0.0.1", "/model.gguf", "--library", "/papers"], ENVIRONMENT) as server:
             try:
                 self.assertTrue(server.chat("Hello")["choices"][0]["message"]["content"])
                 self.assertIn("KV is kept in /cache/kvasir/kv", server.output())
+                self.quotes_the_pdf(server)
             finally:
                 server.terminate()
                 server.process.wait(60)

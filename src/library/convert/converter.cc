@@ -128,10 +128,11 @@ StatusOr<Converted> RunConverter(const std::vector<std::string>& command, std::s
   const MemoryFile source, output, errors;
   const std::string& program = command.front();
   if (!source.Fill(input)) return Internal("{} gets no input: {}", program, std::strerror(errno));
+  // Without HOME, pandoc fails for a user whom /etc/passwd lacks, as in a container.
   const StatusOr<pid_t> process =
       Spawn({.program = program,
              .arguments = command,
-             .variables = {"LC_ALL=C.UTF-8"},
+             .variables = {"LC_ALL=C.UTF-8", "HOME=/nonexistent"},
              .files = {source.descriptor(), output.descriptor(), errors.descriptor()}});
   if (absl::IsNotFound(process.status())) return NotFound("{} is not installed", program);
   if (!process.ok())

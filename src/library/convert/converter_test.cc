@@ -18,7 +18,7 @@ StatusOr<Converted> RunScript(const std::string& script, const ConverterLimits& 
 TEST(Converter, GetsNoVariablesAndIsEndedAtItsLimits) {
   const std::atomic<bool> stops = false;
   EXPECT_EQ(RunConverter({"cat"}, "text", stops).value().text, "text");
-  EXPECT_EQ(RunConverter({"env"}, "", stops).value().text, "LC_ALL=C.UTF-8\n");
+  EXPECT_EQ(RunConverter({"env"}, "", stops).value().text, "LC_ALL=C.UTF-8\nHOME=/nonexistent\n");
   EXPECT_THAT(MessageOf(RunConverter({"yes"}, "", stops, {.output_bytes = 4096}).status()),
               HasSubstr("longer than"));
   EXPECT_THAT(MessageOf(RunConverter({"sleep", "1000"}, "", stops, {.time_us = 0}).status()),

@@ -114,13 +114,17 @@ class PackageTest(unittest.TestCase):
         self.assertEqual((reply["model"], reply["choices"][0]["message"]["content"]), ("handbook", ANSWER))
         self.assertGreater(reply["usage"]["prompt_tokens_details"]["cached_tokens"], 1000)
 
-    @contextlib.contextmanager
-    def library_with_a_pdf(self, program, model, folder, root, **variables):
-        """`program` runs in `root`, and has scanned a library in `folder` there."""
-        papers = pathlib.Path(root + folder, "papers")
+    @staticmethod
+    def write_papers(folder):
+        papers = pathlib.Path(folder, "papers")
         papers.mkdir(exist_ok=True)
         (papers / "quinces.pdf").write_bytes(pdf_of("BT /F 12 Tf 20 100 Td (Quinces are hard) Tj ET"))
         (papers / "plums.txt").write_text("Plums are soft.")
+
+    @contextlib.contextmanager
+    def library_with_a_pdf(self, program, model, folder, root, **variables):
+        """`program` runs in `root`, and has scanned a library in `folder` there."""
+        self.write_papers(root + folder)
         command = [*program, *SERVE, model, "--library", f"{folder}/papers"]
         with InstalledServer(command, {**ENVIRONMENT, "HOME": folder, **variables}) as server:
             wait_until(lambda: states(server, model="documents").get("plums.txt") == "ready", "the library")
@@ -132,7 +136,12 @@ class PackageTest(unittest.TestCase):
 
     def answers_from_a_pdf(self, program, model, folder, root=""):
         with self.library_with_a_pdf(program, model, folder, root) as server:
-            reply = server.chat("Are quinces hard?", model="documents")
+            self.quotes_the_pdf(server)
+
+    def quotes_the_pdf(self, server):
+        wait_until(lambda: states(server, model="documents").get("quinces.pdf", "reading") != "reading", "the conversion")
+        self.assertIn(states(server, model="documents")["quinces.pdf"], ("prefill", "ready"))
+        reply = server.chat("Are quinces hard?", model="documents")
         self.assertEqual((reply["model"], reply["choices"][0]["message"]["content"]), ("documents/quinces.pdf", ANSWER))
         self.assertEqual(reply["sources"], [{"document": "quinces.pdf", "page": 1, "text": "Quinces are hard"}])
 
