@@ -124,7 +124,9 @@ class ManifestsTest(FleetTest):
                 for name, value in SECRET.items() if mount["name"].endswith("secret") else ():
                     with open(f"{volume}/{name}", "w", encoding="utf-8") as file:
                         file.write(value)
-                text = re.sub(f"(^|=){mount['mountPath']}", rf"\1{volume}", text)
+                # The model and the volumes themselves may lie in this machine's /tmp.
+                not_ours = "|".join(map(re.escape, (self.models["red"], self.folder)))
+                text = re.sub(f"(^|=)(?!{not_ours}){mount['mountPath']}", rf"\1{volume}", text)
             return text
 
         program, *args = map(local, container["command"] + container["args"])

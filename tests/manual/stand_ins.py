@@ -250,7 +250,8 @@ def docker(*words):
             require((ROOT / file).read_text() == recipe, f"{file} describes the image")
         case ["run", "--rm", "-p", "127.0.0.1:8080:8080", "-v", "kvasir:/cache", "kvasir", *arguments]:
             require('ENTRYPOINT ["kvasir"]' in recipe and "EXPOSE 8080" in recipe, "the image runs kvasir on port 8080")
-            variables = dict(in_system(word).split("=") for word in re.search(r"(?m)^ENV (.*)", recipe)[1].split())
+            settings = " ".join(re.findall(r"(?m)^ENV (?!PATH=)(.*)", recipe))
+            variables = dict(in_system(word).split("=") for word in settings.split())
             start_server([BINARY, *arguments], {**os.environ, **variables, "HOME": str(SYSTEM), "KVASIR_HOST": "127.0.0.1"})
         case ["volume", "rm", "kvasir"]:
             stop_server()
