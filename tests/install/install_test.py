@@ -59,7 +59,7 @@ class BareSystemTest(PackageTest):
         self.serves_an_adapter([*inside(self.root, USER), program], "/adapter", self.root)
         self.shows_the_page([*inside(self.root, USER), program, *SERVE, "/model.gguf"])
         # Only a program that has the GPU's kernels looks for the driver.
-        self.assertIn("no NVIDIA driver was found", self.run_inside("sh", "-c", '! "$0" serve /model.gguf --device gpu 2>&1', program))
+        self.assertIn("no NVIDIA driver was found", self.run_inside("sh", "-c", '! "$0" serve /model.gguf --port 0 --device gpu 2>&1', program))
 
     def reads_pdfs_once_it_has_the_converter(self, program):
         place = ([*inside(self.root, USER), program], "/model.gguf", "/tmp", self.root)
