@@ -80,7 +80,7 @@ class BareSystemTest(PackageTest):
         page = subprocess.run(["man", "--warnings", "-M", f"{self.root}/usr/share/man", "kvasir"], capture_output=True,
                               text=True, check=True)
         self.assertEqual(page.stderr, "")
-        self.assertRegex(page.stdout, r"--max-batch N\s+Maximum sequences .*\(default: 32\)")
+        self.assertRegex(page.stdout, r"--max-batch N\s+Maximum sequences .*\(default: 32; up to 256 on a GPU\)")
         folders_of_zsh = output_of("zsh", "-fc", "print -l $fpath").split()
         self.assertTrue(any(os.path.exists(f"{self.root}{folder}/_kvasir") for folder in folders_of_zsh))
         self.run_inside("dpkg", "--purge", "kvasir")
