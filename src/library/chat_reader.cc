@@ -157,7 +157,7 @@ StatusOr<ChatReader::Finding> ChatReader::Find(std::string_view question) {
   return finding;
 }
 
-// A document may speak of a file that the library lacks, as of robots.txt.
+// A name that a document mentions, such as robots.txt, is a subject and not a missing file.
 StatusOr<bool> ChatReader::IsInAText(std::string_view name) const {
   KV_ASSIGN_OR_RETURN(Ranking ranking, index_.Rank(QuestionWords(name), path_));
   ranking.passages.resize(std::min(ranking.passages.size(), kClosePassageRank));

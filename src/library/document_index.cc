@@ -50,7 +50,7 @@ double RarityOfWord(double matching_parts, double all_parts) {
       1.0, std::log(all_parts / matching_parts) / std::log(std::min(all_parts, kPartsPerRareWord)));
 }
 
-// Common words match most passages, and few of those are worth finding their document. Ties stay.
+// Common words match most passages, so only the best ones are looked up. Ties with the last one stay.
 void KeepBestScores(std::vector<std::pair<int64_t, double>>* scores) {
   if (std::ssize(*scores) <= kMaxRankedPassages) return;
   const auto last = scores->begin() + kMaxRankedPassages - 1;

@@ -62,7 +62,7 @@ std::string_view DocumentNameAtEndOf(std::string_view text) {
   constexpr std::string_view kOfficeExtensions[] = {".doc", ".rtf", ".xls",  ".xlsx", ".ods",
                                                     ".csv", ".ppt", ".pptx", ".odp"};
   std::string_view word = text.substr(text.find_last_of(" \t\r\n\"'`([<*") + 1);
-  // Scripts without blanks have three bytes for a character, and a name may follow one directly.
+  // Chinese and Thai put no blank before a name. Their characters have three bytes in UTF-8.
   for (size_t i = word.size(); i-- > 3;) {
     if (static_cast<uint8_t>(word[i - 3]) < 0xE0 || !IsLetterOrDigit(word[i])) continue;
     word.remove_prefix(i);
