@@ -146,7 +146,8 @@ void Library::Read(Entry& entry) {
   // After a fault of the disk, the document waits too, so that no other one gets its questions.
   const bool waits_for_disk = shown->wins_questions() && absl::IsUnavailable(bytes.status());
   const std::string disk_fault(waits_for_disk ? MessageOf(bytes.status()) : "");
-  if (std::exchange(entry.disk_fault, disk_fault) != disk_fault) is_published_ = false;
+  if (entry.disk_fault != disk_fault) is_published_ = false;
+  entry.disk_fault = disk_fault;
   const bool must_wait =
       waits_for_disk || (!is_as_listed && (shown->wins_questions() || !bytes.ok()));
   if (must_wait) {

@@ -126,28 +126,32 @@ void AddQuotes(const ServedModel& model, const PromptOptions& options, ChatPromp
     return earlier + CountChatTokens(model.TemplateOf(input), model.text->tokenizer(), one, limited)
                          .value_or(context);
   };
-  const auto takes = [&](const QuoteCut& cut, uint64_t room) {
-    const QuotedChat quoted(model, *input.quotes, *chat, cut);
+  const auto fits = [&](const QuotedChat& quoted, uint64_t room) {
     const uint64_t tokens = count(quoted.chat());
-    if (tokens + room > context || tokens > input.max_quoted_tokens) return false;
+    return tokens + room <= context && tokens <= input.max_quoted_tokens;
+  };
+  const auto take = [&](const QuotedChat& quoted) {
     input.sources = GivenSources(reading, quoted.texts());
     *chat = quoted.chat();
-    return true;
   };
   const uint64_t asked = std::max<uint64_t>(input.answer_tokens.value_or(1), 1);
   const uint64_t usual =
       std::max(RoomForAnswer(context, input.answer_tokens), RoomForAnswer(context, {}));
 
-  // All quotes usually fit, and each count tokenizes the whole document.
   input.sources = GivenSources(reading, {});
-  if (reading.turns.empty() || takes({}, std::max(asked, usual))) return;
+  if (reading.turns.empty()) return;
+  // Each count tokenizes the whole document, so the usual case comes first: all quotes fit.
+  const QuotedChat whole(model, *input.quotes, *chat, {});
+  if (fits(whole, std::max(asked, usual))) return take(whole);
   const uint64_t bare = count(*chat);
   // A limit beyond the room is lowered, or fails the request anyway.
   const uint64_t needed = bare + asked <= context ? asked : 1;
   for (const QuoteCut& cut : CutsOf(reading.turns.size())) {
     // Without its note, a question about a skipped file would be answered from another one.
     const uint64_t room = cut.has_sentences ? std::max(needed, usual) : needed;
-    if (bare + room <= context && takes(cut, room)) return;
+    if (bare + room > context) continue;
+    const QuotedChat quoted(model, *input.quotes, *chat, cut);
+    if (fits(quoted, room)) return take(quoted);
   }
 }
 
