@@ -19,6 +19,9 @@ using testing::AllOf;
 using testing::ElementsAre;
 using testing::HasSubstr;
 
+constexpr std::string_view kEarlierOdtCommand =
+    "pandoc --sandbox --from=odt --to=plain+raw_html --standalone --wrap=none";
+
 // Scripts stand in for the converters. tests/e2e/library_texts_test.py has the real ones.
 class KeptTexts : public testing::Test {
  protected:
@@ -39,6 +42,17 @@ class KeptTexts : public testing::Test {
         << fmt::format("#!/bin/sh\ncase $1 in -v | --version) echo {} {}; exit;; esac\n{}\n",
                        program, release, script);
     std::filesystem::permissions(work_ / program, std::filesystem::perms::owner_all);
+  }
+
+  // The bytes of a file with this XML as its text.
+  std::string OdtFile(std::string_view text) const {
+    const std::string content =
+        fmt::format("<a><office:body><office:text>{}</office:text></office:body></a>", text);
+    zip_t* const archive = zip_open((work_ / "a.odt").c_str(), ZIP_CREATE, nullptr);
+    zip_file_add(archive, "content.xml",
+                 zip_source_buffer(archive, content.data(), content.size(), 0), 0);
+    EXPECT_EQ(zip_close(archive), 0);
+    return ReadBinary(work_ / "a.odt", kMaxTextBytes).value();
   }
 
   // Each call is that of a new server.
@@ -113,15 +127,8 @@ TEST_F(KeptTexts, ThatOfTheEarlierReleaseServesUntilAConverterReplacesIt) {
 }
 
 TEST_F(KeptTexts, OneThatTheEarlierReleaseHasMisreadIsNotKept) {
-  constexpr std::string_view kContent =
-      "<a><office:body><office:text><table:table-header-rows/></office:text></office:body></a>";
-  zip_t* const archive = zip_open((work_ / "a.odt").c_str(), ZIP_CREATE, nullptr);
-  zip_file_add(archive, "content.xml",
-               zip_source_buffer(archive, kContent.data(), kContent.size(), 0), 0);
-  ASSERT_EQ(zip_close(archive), 0);
-  const std::string bytes = ReadBinary(work_ / "a.odt", kMaxTextBytes).value();
-  const std::string name = kept_.NameOfText(
-      "pandoc --sandbox --from=odt --to=plain+raw_html --standalone --wrap=none", bytes);
+  const std::string bytes = OdtFile("<table:table-header-rows/>");
+  const std::string name = kept_.NameOfText(kEarlierOdtCommand, bytes);
   kept_.Keep(name, "A table without its header");
   EXPECT_EQ(DocumentReader(kept_).Convert("a.odt", bytes, /*stops=*/false).kept_name, name);
 
@@ -129,6 +136,17 @@ TEST_F(KeptTexts, OneThatTheEarlierReleaseHasMisreadIsNotKept) {
   const DocumentText text = DocumentReader(kept_).Convert("a.odt", bytes, /*stops=*/false);
   EXPECT_THAT(MessageOf(text.status), HasSubstr("misreads its header rows"));
   EXPECT_EQ(text.kept_name, "");
+}
+
+TEST_F(KeptTexts, ThatOfTheEarlierReleaseOutlastsAConverterThatIsTooOldToRun) {
+  const std::string bytes = OdtFile("<text:p>Plain words</text:p>");
+  const std::string name = kept_.NameOfText(kEarlierOdtCommand, bytes);
+  kept_.Keep(name, "Plain words");
+  Install("pandoc", "2.9", "echo Unknown option --sandbox >&2; exit 6");
+  const DocumentText text = DocumentReader(kept_).Convert("a.odt", bytes, /*stops=*/false);
+  EXPECT_EQ(text.text, "Plain words");
+  EXPECT_THAT(text.warning, HasSubstr("refuses an option"));
+  EXPECT_EQ(text.kept_name, name);
 }
 
 TEST_F(KeptTexts, ATooOldConverterIsNamedAndTriedAgain) {

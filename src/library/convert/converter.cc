@@ -113,7 +113,7 @@ Status ConverterFailure(const std::string& program, int status, std::string_view
   if (cause.empty()) cause = fmt::format("exit code {}", code);
   constexpr int kOptionErrors[] = {6, 21, 22, 23};  // "Exit codes" in pandoc's manual.
   if (std::ranges::count(kOptionErrors, code) > 0)
-    return Unimplemented("{} refuses an option: {}", program, cause);
+    return MakeStatus(StatusCode::kFailedPrecondition, "{} refuses an option: {}", program, cause);
   const bool is_disk_full =
       said.find("No space left") != said.npos || said.find("quota exceeded") != said.npos;
   const bool has_not_started = code == 126 || code == 127;  // As with a missing library.

@@ -27,7 +27,7 @@ TEST(Converter, GetsNoVariablesAndIsEndedAtItsLimits) {
 
 TEST(Converter, OnlyItsOwnVerdictIsBlamedOnTheFile) {
   EXPECT_EQ(RunScript("exit 1").status().code(), StatusCode::kInvalidArgument);
-  EXPECT_EQ(RunScript("exit 6").status().code(), StatusCode::kUnimplemented);
+  EXPECT_EQ(RunScript("exit 6").status().code(), StatusCode::kFailedPrecondition);
   for (const char* script :
        {"kill -9 $$", "exit 137", "exit 127", "echo No space left >&2; exit 1"})
     EXPECT_EQ(RunScript(script).status().code(), StatusCode::kInternal) << script;

@@ -28,8 +28,8 @@ class Converters {
   // Debian's package of a missing program that this format needs. Otherwise empty.
   std::string MissingPackage(std::string_view format, const std::atomic<bool>& stops) const;
 
-  // kInvalidArgument: the fault is in the file. kUnimplemented: a program is too old for it.
-  // kNotFound: a program is missing. All but the first may pass.
+  // kInvalidArgument: the fault is in the file. kUnimplemented: a program would misread it.
+  // kFailedPrecondition: a program is too old to run. kNotFound: it is missing. All but the first may pass.
   StatusOr<ConvertedDocument> Convert(std::string_view format, std::string_view bytes,
                                       const std::atomic<bool>& stops) const;
 

@@ -23,9 +23,10 @@ StatusOr<Converted> RunPandoc(std::string_view bytes, std::string_view format, b
       fmt::format("--from={}{}", format, is_html ? "-native_divs-native_spans" : "")};
   if (has_title) command.emplace_back("--standalone");
   StatusOr<Converted> converted = RunConverter(command, bytes, stops);
-  if (absl::IsUnimplemented(converted.status()))
-    return Unimplemented("{}; it is {}, so {}", MessageOf(converted.status()), pandoc.Name(),
-                         pandoc.HowToUpgrade());
+  if (absl::IsFailedPrecondition(converted.status())) {
+    return MakeStatus(StatusCode::kFailedPrecondition, "{}; it is {}, so {}",
+                      MessageOf(converted.status()), pandoc.Name(), pandoc.HowToUpgrade());
+  }
   if (converted.ok()) std::erase(converted->text, '\0');
   return converted;
 }

@@ -18,7 +18,7 @@ struct PdfPages {
   std::vector<std::string> omissions = {};
 };
 
-// Errors are those of RunConverter. kUnimplemented also says that this release would misread the file.
+// Errors are those of RunConverter. kUnimplemented: this release would misread the file.
 StatusOr<PdfPages> ReadPdfPages(std::string_view pdf, const ProgramRelease& mupdf,
                                 const std::atomic<bool>& stops);
 
