@@ -6,6 +6,7 @@ other headers although the table or HIDDEN forbids it, a table with a cycle or a
 unknown folder, a third-party header in a .h file (exceptions: Abseil status, fmt and JSON's declarations in base,
 GoogleTest in a header that only tests include),
 two folders of a module that include each other (except those in tools/folder_pairs.txt),
+fmt::join without its header, which only Debian's old fmt allows,
 and more than four translation units that include Boost.Beast, each of which costs half a minute.
 """
 
@@ -200,6 +201,14 @@ def check_beast(problems):
                         + " ".join(users))
 
 
+def check_join(problems: list[str]) -> None:
+    for path in (path for top in ("src", "app", "tests", "bench") for path in source_files(top)):
+        with open(os.path.join(ROOT, path), encoding="utf-8") as file:
+            text = file.read()
+        if "fmt::join(" in text and "#include <fmt/ranges.h>" not in text:
+            problems.append(f"{path}: fmt::join needs #include <fmt/ranges.h> from fmt 11 on")
+
+
 def main():
     allowed, problems = read_table()
     cycle = find_cycle(allowed)
@@ -218,6 +227,7 @@ def main():
         check_top(top, allowed, problems)
     check_pairs(problems)
     check_beast(problems)
+    check_join(problems)
     for problem in problems:
         print(problem)
     return 1 if problems else 0

@@ -1,5 +1,7 @@
 #include "gpu/kernel_trial.h"
 
+#include <fmt/ranges.h>
+
 #include <algorithm>
 #include <bit>
 #include <cmath>
