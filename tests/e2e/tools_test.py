@@ -66,6 +66,13 @@ class Tree(unittest.TestCase):
         for tool in ("layers", "limits", "docs"):
             self.assertEqual(self.check(tool), "")
 
+    def test_join_needs_the_header_that_a_current_fmt_has_it_in(self):
+        call = 'auto text = fmt::format("{}", fmt::join(names, ", "));\n'
+        self.write("src/kv/pool.cc", "#include <fmt/format.h>\n" + call)
+        self.assertIn("src/kv/pool.cc: fmt::join needs #include <fmt/ranges.h>", self.check("layers"))
+        self.write("src/kv/pool.cc", "#include <fmt/ranges.h>\n" + call)
+        self.assertEqual(self.check("layers"), "")
+
     def test_layers(self):
         self.header("src/kv/bad.h", '#include "model/runner.h"\n')
         self.header("src/model/runner.h", '#include "kv/pool.h"\n')
