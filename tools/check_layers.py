@@ -6,7 +6,7 @@ other headers although the table or HIDDEN forbids it, a table with a cycle or a
 unknown folder, a third-party header in a .h file (exceptions: Abseil status, fmt and JSON's declarations in base,
 GoogleTest in a header that only tests include),
 two folders of a module that include each other (except those in tools/folder_pairs.txt),
-fmt::join without its header, which only Debian's old fmt allows,
+a use of fmt::join without <fmt/ranges.h>, which fails to compile from fmt 11 on,
 and more than four translation units that include Boost.Beast, each of which costs half a minute.
 """
 

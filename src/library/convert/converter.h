@@ -31,7 +31,8 @@ struct Converted {
 
 // Returns what the program writes for `input`. It is killed once `stops` is set.
 // kInvalidArgument: it cannot read the input, for the cause that it has named.
-// kNotFound: it is not in PATH. kFailedPrecondition: it refuses an option. Other faults may pass.
+// kNotFound: it is not in PATH. kFailedPrecondition: it refuses an option.
+// Other faults may be temporary.
 StatusOr<Converted> RunConverter(const std::vector<std::string>& command, std::string_view input,
                                  const std::atomic<bool>& stops,
                                  const ConverterLimits& limits = {});

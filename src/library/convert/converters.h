@@ -29,7 +29,8 @@ class Converters {
   std::string MissingPackage(std::string_view format, const std::atomic<bool>& stops) const;
 
   // kInvalidArgument: the fault is in the file. kUnimplemented: a program would misread it.
-  // kFailedPrecondition: a program is too old to run. kNotFound: it is missing. All but the first may pass.
+  // kFailedPrecondition: a program is too old to run. kNotFound: it is missing.
+  // After any error but kInvalidArgument, a later try may succeed.
   StatusOr<ConvertedDocument> Convert(std::string_view format, std::string_view bytes,
                                       const std::atomic<bool>& stops) const;
 
